@@ -181,6 +181,7 @@ control_service! {
         plan_node(PlanNodeRequest) -> PlanNodeResponse = node::plan;
         remove_node(RemoveNodeRequest) -> RemoveNodeResponse = node::remove;
         abandon_volumes(AbandonVolumesRequest) -> AbandonVolumesResponse = node::abandon_volumes;
+        move_stack(MoveStackRequest) -> MoveStackResponse = stack::move_to_node;
         move_volume(MoveVolumeRequest) -> MoveVolumeResponse = volume_move::start_or_cancel;
         get_volume_move(GetVolumeMoveRequest) -> GetVolumeMoveResponse = volume_move::get;
         list_backups(ListBackupsRequest) -> ListBackupsResponse = backup::list;

@@ -8,6 +8,7 @@ use proto::control as wire;
 use proto::control::list_deployments_request::Of;
 use proto::control::outdated_image::Latest;
 use types::risk::Risk;
+use types::stack::home::Access;
 
 use crate::convert::{malformed, object, required};
 
@@ -44,6 +45,8 @@ pub(crate) async fn deploy(
         changes_rules: request.changes_rules,
         stops_for_saving: request.stops_for_saving,
         kept_images: request.kept_images.into_iter().collect(),
+        node: request.node,
+        survey: request.survey.unwrap_or_default().try_into().map_err(malformed)?,
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
         accepted_risks: accepted_risks.transpose().map_err(malformed)?,
         notes: request.notes.unwrap_or_default().try_into().map_err(malformed)?,
@@ -100,6 +103,7 @@ pub(crate) async fn rules(
         rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
         directory_volumes: Vec::from_iter(stack.directory_volumes),
         plans_saving: true,
+        selects_node: true,
         reusable_builds: builds.iter().map(Into::into).collect(),
         notes: Some((&stack.notes).into()),
     })
@@ -130,6 +134,32 @@ pub(crate) async fn roll_back_data(
         api.stop_for_data(ReturnData { stack: name, to, dry_run, present, volumes }).await?
     };
     Ok((&rollback).into())
+}
+
+pub(crate) async fn move_to_node(
+    api: &ControlApi,
+    request: wire::MoveStackRequest,
+) -> Result<wire::MoveStackResponse, Error> {
+    let wire::MoveStackRequest { name, to, from } = request;
+    if !from.is_empty() {
+        let invalid = |_| Invalid::new("from", format!("{from:.70?} is not the ID of a node"));
+        let id = api.move_stack(&name, from.parse().map_err(invalid)?, &to).await?;
+        return Ok(wire::MoveStackResponse { id, ..wire::MoveStackResponse::default() });
+    }
+    let plan = api.plan_stack_move(&name, &to)?;
+    let paths = plan.paths.into_iter().map(|(used, node)| wire::MovedPath {
+        path: used.path,
+        node: node.to_string(),
+        is_written: used.access == Access::Write,
+        is_created: used.is_created,
+    });
+    Ok(wire::MoveStackResponse {
+        id: 0,
+        to: plan.to.to_string(),
+        sources: plan.sources.iter().map(ToString::to_string).collect(),
+        paths: paths.collect(),
+        warnings: plan.warnings,
+    })
 }
 
 pub(crate) async fn remove(

@@ -45,6 +45,9 @@ pub struct ChangePlan {
     /// In a deployment, a sentence about the nodes of each set that gets new members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub new_sets: Vec<String>,
+    /// In a deployment, sentences about the node of a new stack, and about the paths that it creates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placement: Vec<String>,
     /// In the rollback of a stack, a sentence that names its target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,

@@ -78,6 +78,9 @@ pub const ROUTE_OPTIONS_LEVEL: u32 = 14;
 /// is brief, so it does not raise the level of the cluster.
 pub const DATA_RETURN_LEVEL: u32 = 15;
 
+/// Nodes tell which paths they have, and managers follow the node that a user selects for a stack.
+pub const STACK_NODE_LEVEL: u32 = 15;
+
 /// The feature level that managers and nodes need to [block destinations](crate::blocked).
 pub const FIREWALL_LEVEL: u32 = 13;
 

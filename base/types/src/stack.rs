@@ -1,6 +1,7 @@
 //! Stacks: the networks, secrets, configs and services that are deployed as one application.
 
 pub mod builds;
+pub mod home;
 pub mod migrations;
 pub mod saving;
 pub mod sets;
@@ -169,6 +170,7 @@ pub struct Stack {
     /// The builds of the images that its services have or can return to, the latest one first.
     pub builds: Vec<builds::BuildRecord>,
     pub notes: FileNotes,
+    pub home: home::Home,
 }
 
 /// The notes of the last deployment's client about its files, for the next deployment. Each number

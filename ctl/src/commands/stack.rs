@@ -13,6 +13,7 @@ mod files;
 mod history;
 mod logs;
 mod ls;
+mod mv;
 mod notes;
 mod outdated;
 mod plan;
@@ -28,6 +29,7 @@ mod rollback;
 mod saving;
 mod services;
 mod stored;
+mod survey;
 mod transfer;
 
 pub(crate) use application::{DeployApplication, RollBackApplication};
@@ -53,6 +55,8 @@ pub(crate) enum Command {
     Logs(logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
+    #[command(alias = "mv")]
+    Move(mv::Move),
     Outdated(outdated::Outdated),
     #[command(hide = true)]
     Plan(plan::Plan),
@@ -75,6 +79,7 @@ impl Command {
             Self::Logs(command) => Box::pin(command.run(host)).await,
             Self::Ls(command) => command.run(host).await,
             Self::Outdated(command) => Box::pin(command.run(host)).await,
+            Self::Move(command) => Box::pin(command.run(host)).await,
             Self::Plan(command) => Box::pin(command.run(host)).await,
             Self::Promote(command) => Box::pin(command.run(host)).await,
             Self::Ps(command) => command.run(host).await,

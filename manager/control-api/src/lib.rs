@@ -74,7 +74,7 @@ pub use service::{
     PlannedMove, RebalancePlan, RunCommand, ServiceChanged, ServiceProgress, ServiceView,
     ServiceWatch, StackProgress, StackWatch, UpdateService, UpdateTo,
 };
-pub use stack::{DeployStack, OutdatedImage, ResolveImages, ReturnData, RollbackGoal, StackRules};
+pub use stack::{DeployStack, OutdatedImage, ResolveImages, ReturnData, RollbackGoal, StackMovePlan, StackRules};
 pub use status::{MembershipStatus, RaftMember};
 pub use validate::Invalid;
 pub use volume_move::VolumeMoveView;

@@ -15,9 +15,11 @@ mod data;
 mod deploy;
 mod draft;
 mod history;
+mod home;
 mod images;
 mod inputs;
 mod outdated;
+mod moves;
 mod previous;
 mod restore;
 mod rules;
@@ -38,6 +40,7 @@ use types::deployment::Commit;
 use types::risk::{Risk, RiskKind};
 use types::stack::FileNotes;
 use types::stack::builds::BuildRecord;
+use types::stack::home::Survey;
 use types::{NodeId, StackSpec};
 
 use crate::api::STALE_RETRIES_MAX;
@@ -49,6 +52,7 @@ pub use data::ReturnData;
 use draft::{Changes, Draft};
 use inputs::Inputs;
 pub use outdated::OutdatedImage;
+pub use moves::StackMovePlan;
 pub use rules::StackRules;
 pub use target::RollbackGoal;
 use write::{Recording, Transactions};
@@ -83,6 +87,10 @@ pub struct DeployStack {
     pub stops_for_saving: bool,
     /// The services that are deployed as with [`ResolveImages::Changed`].
     pub kept_images: BTreeSet<String>,
+    /// The key of the node for a new stack with Compose's rules.
+    pub node: Option<String>,
+    /// Ignored for a deployer, which cannot ask the nodes.
+    pub survey: Survey,
 }
 
 /// Which images are pinned to the digest that their tag has now.

@@ -95,8 +95,10 @@ impl Planner for Orchestrator {
             | Object::Certificate(_) => {}
             Object::Cluster(cluster) => {
                 // Tasks must stop on the source node before their volumes can leave it.
-                let moves = cluster.volume_moves.iter();
-                let stopping = moves.filter(|volume_move| volume_move.phase == MovePhase::Stopping);
+                // The other tasks of a moving stack stop at the switch.
+                let stopping = cluster.volume_moves.iter().filter(|volume_move| {
+                    matches!(volume_move.phase, MovePhase::Stopping | MovePhase::Switched)
+                });
                 self.changed_nodes.extend(stopping.map(|volume_move| volume_move.from));
             }
         }

@@ -147,6 +147,7 @@ mod tests {
             deployment: None,
             is_firewalled: true,
             sources: [].into(),
+            home: types::stack::home::Home::default(),
             builds: vec![],
             notes: types::stack::FileNotes::default(),
         };

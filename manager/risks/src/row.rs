@@ -45,7 +45,8 @@ impl<'s> Row<'s> {
         slots: BTreeSet<u64>,
     ) -> Self {
         // Volumes with different names have the same files if their options name one device.
-        let device = store::path_on_node(mount).filter(|_| mount.kind == MountKind::Volume);
+        let device =
+            types::stack::home::path_on_node(mount).filter(|_| mount.kind == MountKind::Volume);
         let names = slots.into_iter().map(|slot| source_in(service, mount, slot));
         Self {
             state,

@@ -102,7 +102,7 @@ pub(crate) fn replicas(row: &Row<'_>) -> Option<Hazard> {
 
 /// A service outside of the stack can write to the same files on the same node.
 fn other_service(table: &Table<'_>, row: &Row<'_>) -> Option<Hazard> {
-    let is_path = store::path_on_node(row.mount).is_some();
+    let is_path = types::stack::home::path_on_node(row.mount).is_some();
     let others = table.others(row);
     let other = others.iter().find(|other| {
         let [ours, theirs] = [row.mount, other.mount].map(|mount| Path::new(&mount.volume.subpath));

@@ -12,8 +12,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use store::State;
 use types::resources::Resources;
+use types::stack::STACK_LABEL;
 use types::{Node, NodeId, Service, ServiceId, Task};
-use volumes::{Bond, Group, Placement, Volumes, has_volumes};
+use volumes::{Bond, Group, Placement, Volumes, has_volumes, runs_on_one_node};
 
 use crate::filter::{Requirements, is_ready, trusted_keys};
 use crate::load::{Loads, PlannedNode, fixed_host_ports};
@@ -85,18 +86,22 @@ pub(crate) struct Site {
     /// The nodes of its members.
     used: BTreeSet<NodeId>,
     /// The nodes of those members that have data.
-    with_data: BTreeSet<NodeId>,
+    pub(crate) with_data: BTreeSet<NodeId>,
 }
 
 impl Site {
     /// The nodes that a member with Compose's rules prefers, the most important set first. `last` is
     /// the node on which it has run.
     pub(crate) fn preferences(&self, last: Option<NodeId>) -> Vec<BTreeSet<NodeId>> {
-        let fitting = match &self.verdict {
+        vec![self.fitting(), self.with_data.clone(), last.into_iter().collect(), self.used.clone()]
+    }
+
+    /// The nodes that can take all members.
+    pub(crate) fn fitting(&self) -> BTreeSet<NodeId> {
+        match &self.verdict {
             Verdict::Fits(nodes) => nodes.clone(),
             Verdict::Waits(_) | Verdict::Unfit(_) => BTreeSet::new(),
-        };
-        vec![fitting, self.with_data.clone(), last.into_iter().collect(), self.used.clone()]
+        }
     }
 }
 
@@ -123,11 +128,19 @@ pub(crate) struct Groups<'s> {
     positions: HashMap<(ServiceId, Bond), usize>,
     /// The assignments of this pass to members.
     planned: HashMap<ServiceId, NodeId>,
+    /// The results of [`Volumes::node_of_stack`].
+    homes: HashMap<&'s str, Option<NodeId>>,
 }
 
 impl<'s> Groups<'s> {
     pub(crate) fn new(state: &'s State) -> Self {
-        Self { state, known: vec![], positions: HashMap::new(), planned: HashMap::new() }
+        Self {
+            state,
+            known: vec![],
+            positions: HashMap::new(),
+            planned: HashMap::new(),
+            homes: HashMap::new(),
+        }
     }
 
     /// A number that identifies the group of a task in this pass.
@@ -156,6 +169,15 @@ impl<'s> Groups<'s> {
         }
     }
 
+    /// The node of a task's stack, if the task belongs there.
+    fn home(&mut self, volumes: &Volumes<'s>, task: &Task) -> Option<NodeId> {
+        let follows =
+            task.spec.rules().prefers_one_node() && task.spec.placement.preferences.is_empty();
+        let spec = &self.state.service(task.service_id).filter(|_| follows)?.spec;
+        let stack = spec.labels.get(STACK_LABEL).filter(|_| runs_on_one_node(spec))?;
+        *self.homes.entry(stack).or_insert_with(|| volumes.node_of_stack(stack))
+    }
+
     pub(crate) fn demand(
         &mut self,
         volumes: &Volumes<'s>,
@@ -163,7 +185,10 @@ impl<'s> Groups<'s> {
         task: &Task,
         bond: Bond,
     ) -> Demand {
-        let Some(position) = self.find(volumes, task, bond) else { return Demand::Prefer(vec![]) };
+        let home = BTreeSet::from_iter(self.home(volumes, task).filter(|_| bond == Bond::Stack));
+        let Some(position) = self.find(volumes, task, bond) else {
+            return Demand::Prefer(vec![home]);
+        };
         let survey = Survey { state: self.state, volumes, loads, planned: &self.planned };
         let (group, known_site) = &mut self.known[position];
         let mut preferred = vec![];
@@ -172,7 +197,7 @@ impl<'s> Groups<'s> {
             let mut sockets: BTreeSet<_> =
                 users.filter_map(|user| survey.last_node(user.id)).collect();
             if task.spec.rules().prefers_one_node() {
-                preferred.push(sockets);
+                preferred.extend([home, sockets]);
                 if task.spec.placement.preferences.is_empty() {
                     let site = known_site.get_or_insert_with(|| survey.site(group, bond));
                     preferred.extend(site.preferences(survey.last_node(task.service_id)));

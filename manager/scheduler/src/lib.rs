@@ -17,6 +17,7 @@ mod groups;
 mod load;
 mod memory;
 mod moves;
+mod neighbors;
 mod order;
 mod pass;
 mod queue;
@@ -40,13 +41,14 @@ pub use backup_watch::BackupWatch;
 pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
-    MoveRequest, RestoreRequest, VolumeMover, cancel_move, movable_volumes, move_warning,
+    MoveRequest, RestoreRequest, StackMove, VolumeMover, cancel_move, movable_volumes, move_warning,
     plan_move, plan_restore, tasks_to_stop, unrestored_volumes,
 };
+pub use neighbors::{Neighbor, Shared, neighbors};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
 pub use sets::{SetSpread, expected_spread};
-pub use sources::{NoNode, nodes_of_sources};
+pub use sources::{NoNode, Reason, Sites, Wishes, select_nodes};
 pub use stops::{Stops, awaits_migration};
 pub use successors::Successors;

@@ -54,7 +54,7 @@ pub use propose::{Propose, ProposeError};
 pub use record::EventRecord;
 pub use route_certificates::SealedChain;
 pub use sequence::Obstacle;
-pub use service_index::{path_on_node, volume_mounts};
+pub use service_index::volume_mounts;
 pub use state::State;
 pub use store::{Commit, Event, RestoreError, Store, Watch};
 pub use transaction::{

@@ -1,8 +1,9 @@
 //! An index of the services by their stack, their dependencies and what they mount.
 
 use imbl::OrdSet;
-use types::container_spec::{Mount, MountKind, clean_path};
+use types::container_spec::{Mount, MountKind};
 use types::stack::STACK_LABEL;
+use types::stack::home::path_on_node;
 use types::{Service, ServiceId, TaskSpec};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,17 +75,6 @@ fn volume_key(service: &Service, source: &str) -> Key {
         Some(_) | None => "",
     };
     Key::VolumePrefix(format!("{text}{first_value}"))
-}
-
-/// The source of a bind mount, or the directory or device to which the options of a volume lead.
-#[must_use]
-pub fn path_on_node(mount: &Mount) -> Option<String> {
-    if mount.kind == MountKind::Bind {
-        return Some(clean_path(&mount.source));
-    }
-    let driver = &mount.volume.driver_config;
-    let device = driver.options.get("device").filter(|device| device.starts_with('/'))?;
-    (driver.binds_to_node() == Some(true)).then(|| clean_path(device))
 }
 
 /// The mounts of volumes with a name, whatever their driver is.

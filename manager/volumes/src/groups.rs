@@ -14,7 +14,7 @@ use types::container_spec::Mount;
 use types::one_off::owning_stack;
 use types::service::ServiceMode;
 use types::stack::STACK_LABEL;
-use types::{NodeId, Service, ServiceSpec, Task};
+use types::{NodeId, Service, ServiceSpec, Task, TaskSpec};
 
 use crate::mounts::lasting_volumes;
 use crate::{Placement, Volumes, fixed_name, is_data_bind, is_evicted, written_binds};
@@ -58,10 +58,16 @@ pub fn runs_on_one_node(spec: &ServiceSpec) -> bool {
     if task.sidecar().is_some() || task.is_sidecar() {
         return true;
     }
-    let spreads = task.placement.max_replicas > 0 || !task.placement.preferences.is_empty();
+    let spreads = asks_to_spread(task);
     let local = lasting_volumes(task).filter(|mount| mount.volume.driver_config.is_local());
     let mut shared = local.chain(written_binds(task)).filter(|mount| !mount.source.contains("{{"));
     shared.any(|mount| !spreads || task.is_project_path(mount))
+}
+
+/// Whether the placement of a service distributes its replicas over the nodes.
+#[must_use]
+pub fn asks_to_spread(task: &TaskSpec) -> bool {
+    task.placement.max_replicas > 0 || !task.placement.preferences.is_empty()
 }
 
 /// Whether one of two bind mounts sees what is written through the other.
@@ -167,7 +173,8 @@ impl<'s> Volumes<'s> {
     #[must_use]
     pub fn sidecar(&self, guest: &Service, name: &str) -> Option<&'s Service> {
         let sidecar = self.state.service_by_name(name)?;
-        (owning_stack(&sidecar.spec.labels) == owning_stack(&guest.spec.labels)).then_some(&**sidecar)
+        (owning_stack(&sidecar.spec.labels) == owning_stack(&guest.spec.labels))
+            .then_some(&**sidecar)
     }
 
     /// The services that run in the network namespace of `sidecar`, without one-off jobs.

@@ -40,7 +40,7 @@ use types::volume_move::VolumeMove;
 use types::{NodeId, ServiceId};
 
 pub use copies::{VolumeCopy, hostname, is_evicted};
-pub use groups::{Bond, Group, is_single, runs_on_one_node};
+pub use groups::{Bond, Group, asks_to_spread, is_single, runs_on_one_node};
 pub use layouts::{
     PGDATA, Shift, data_directories, image_key, image_paths, keys_of_image, layout, shift,
 };

@@ -2,7 +2,8 @@
 //!
 //! The record of such a stack has a node for two kinds of sources. The volume of a path beside the
 //! file has a *reserved* node until it exists, because its files wait there. The source of a
-//! writable bind mount keeps its node for good, because that node has the data.
+//! writable bind mount keeps its node for good, because that node has the data. The record's
+//! [home](types::stack::home) has the node of the whole stack, and those of its other paths and devices.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +11,15 @@ use types::constraint::all_match;
 use types::container_spec::Mount;
 use types::dependency::DependencyCondition;
 use types::node::{Availability, NodeState};
+use types::stack::home::node_paths;
 use types::stack::volumes::Derived;
 use types::stack::{Rules, STACK_LABEL};
 use types::volume::can_name;
-use types::{NodeId, Service, Task};
+use types::{NodeId, Service, Stack, Task};
 
 use crate::mounts::{fixed_name, future_task, saved_mounts};
 use crate::slots::may_have_written;
-use crate::{Obstacle, Placement, Volumes, hostname, runs_on_one_node, written_binds};
+use crate::{Obstacle, Placement, Volumes, asks_to_spread, hostname, runs_on_one_node, written_binds};
 
 impl<'s> Volumes<'s> {
     /// Ignores reserved nodes, so that a deployment can select them again.
@@ -158,23 +160,61 @@ impl<'s> Volumes<'s> {
         });
         new_paths.find_map(|mount| {
             let node = self.state.node(self.recorded_node(task, mount)?)?;
-            all_match(&task.spec.placement.constraints, node).then(|| on_node(mount, node.id))
+            all_match(&task.spec.placement.constraints, node).then(|| on_node(mount.source.clone(), node.id))
         })
     }
 
-    /// The node with the data of a task's writable bind mounts. Only a constraint releases the task.
-    pub(crate) fn bind_placement(&self, task: &Task) -> Option<Placement> {
-        self.state.service(task.service_id).filter(|service| runs_on_one_node(&service.spec))?;
-        let constraints = &task.spec.placement.constraints;
-        let (mount, id) = written_binds(&task.spec).find_map(|mount| {
+    /// The node that a deployment or a move has selected for a stack, unless its data has left it.
+    #[must_use]
+    pub fn node_of_stack(&self, stack: &str) -> Option<NodeId> {
+        let node = self.state.node(self.state.stack_by_name(stack)?.home.node?)?;
+        let services = self.state.services_of_stack(stack).map(|service| &**service);
+        let mut members = Vec::from_iter(services.filter(|service| {
+            runs_on_one_node(&service.spec)
+                && all_match(&service.spec.task.placement.constraints, node)
+        }));
+        self.state.remove_spread_sets(&mut members);
+        let mut data = members.iter().flat_map(|member| self.data_of(member)).peekable();
+        (data.peek().is_none() || data.any(|(_, holder)| holder == node.id)).then_some(node.id)
+    }
+
+    /// The node to which its absolute paths or devices tie a service.
+    #[must_use]
+    pub fn node_of_paths(&self, service: &Service) -> Option<NodeId> {
+        self.bind_placement(&self.next_single_task(service))?.nodes.pop_first()
+    }
+
+    /// The source of a task's first writable bind mount, and the node that has its data.
+    fn written_path(&self, service: &Service, task: &Task) -> Option<(String, NodeId)> {
+        let home = self.record_of(task).map(|record| &record.home);
+        let mut written = written_binds(&task.spec).filter(|_| runs_on_one_node(&service.spec));
+        written.find_map(|mount| {
+            let recorded = self.recorded_node(task, mount);
+            let moved = home.filter(|home| recorded.is_some() && home.node == recorded);
             let writers = self.state.tasks_of_service(task.service_id).filter(|earlier| {
                 may_have_written(earlier)
                     && earlier.spec.container.mounts.iter().any(|used| used.source == mount.source)
+                    && moved.is_none_or(|home| earlier.meta.created_version > home.since)
             });
             let last = writers.max_by_key(|earlier| (earlier.meta.creation(), earlier.id));
-            let node = last.and_then(|earlier| earlier.node_id);
-            Some((mount, node.or_else(|| self.recorded_node(task, mount))?))
-        })?;
+            Some((mount.source.clone(), last.and_then(|earlier| earlier.node_id).or(recorded)?))
+        })
+    }
+
+    /// A path that a task only reads or a device, and the node on which a deployment has found it.
+    fn read_path(&self, service: &Service, task: &Task) -> Option<(String, NodeId)> {
+        let spec = &service.spec;
+        let node = *self.record_of(task)?.home.readers.get(&spec.name)?;
+        let can_stay = runs_on_one_node(spec) || !asks_to_spread(&spec.task);
+        Some((node_paths(&task.spec.container).next().filter(|_| can_stay)?.path, node))
+    }
+
+    /// The node with a task's absolute paths and devices. Only a constraint releases the task.
+    pub(crate) fn bind_placement(&self, task: &Task) -> Option<Placement> {
+        let service = self.state.service(task.service_id)?;
+        let constraints = &task.spec.placement.constraints;
+        let (source, id) =
+            self.written_path(service, task).or_else(|| self.read_path(service, task))?;
         let node = self.state.node(id);
         // The labels of a removed node are unknown, so a constraint must select its successor.
         let selects_one_node = || {
@@ -188,13 +228,13 @@ impl<'s> Volumes<'s> {
             node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
         });
         let obstacle = (!takes_tasks).then(|| Obstacle::BindMount {
-            source: mount.source.clone(),
+            source: source.clone(),
             node: hostname(self.state, id),
         });
-        Some(Placement { obstacle, ..on_node(mount, id) })
+        Some(Placement { obstacle, ..on_node(source, id) })
     }
 
-    /// The writable bind mount that keeps a service away from a node.
+    /// The absolute path or device that keeps a service away from a node.
     #[must_use]
     pub fn bind_outside(&self, service: &Service, node: NodeId) -> Option<String> {
         let mut tie = self.bind_placement(&self.next_single_task(service))?;
@@ -202,11 +242,15 @@ impl<'s> Volumes<'s> {
     }
 
     fn recorded_node(&self, task: &Task, mount: &Mount) -> Option<NodeId> {
+        *self.record_of(task)?.sources.get(&mount.source)?
+    }
+
+    fn record_of(&self, task: &Task) -> Option<&'s Stack> {
         let stack = self.state.service(task.service_id)?.spec.labels.get(STACK_LABEL)?;
-        *self.state.stack_by_name(stack)?.sources.get(&mount.source)?
+        self.state.stack_by_name(stack).map(|record| &**record)
     }
 }
 
-fn on_node(mount: &Mount, node: NodeId) -> Placement {
-    Placement { volumes: vec![mount.source.clone()], nodes: [node].into(), ..Placement::default() }
+fn on_node(source: String, node: NodeId) -> Placement {
+    Placement { volumes: vec![source], nodes: [node].into(), ..Placement::default() }
 }

@@ -39,7 +39,7 @@ impl Field<i32> for RiskKind {
 // Absent messages decode as their `default` value. `volume_nodes` is sent beside the plan.
 messages! {
     default ChangePlan = control::ChangePlan {
-        objects, tasks, kept_tasks, warnings, risks, objections, new_sets, target, saving
+        objects, tasks, kept_tasks, warnings, risks, objections, new_sets, placement, target, saving
     } + volume_nodes: BTreeMap {}
     required Objection = control::Objection { kind, service, reason }
     required Risk = control::Risk { kind, service, subject, nodes, problem, remedy }

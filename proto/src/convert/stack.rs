@@ -1,6 +1,7 @@
 //! Conversions of stacks.
 
 use types::stack::builds::{BaseImage, BuildRecord};
+use types::stack::home::{FoundPath, FoundPaths, Home, Survey};
 use types::stack::{
     ComposeOptions, FileNotes, Rules, ServiceCredentials, Stack, StackContent, StackObjects,
     StackSpec,
@@ -23,8 +24,12 @@ messages! {
     }
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack {
-        id, meta, name, previous, leaving, deployment, is_firewalled, sources, notes, builds,
+        id, meta, name, previous, leaving, deployment, is_firewalled, sources, notes, builds, home,
     }
+    omitted Home = objects::StackHome { node, readers, since, move_id }
+    omitted Survey = objects::PathSurvey { paths, answers, silent_nodes, docker_nodes }
+    default FoundPaths = objects::FoundPaths { paths }
+    required FoundPath = objects::FoundPath { is_empty, identity }
     required BuildRecord = objects::BuildRecord { service, image, inputs, paths, bases }
     required BaseImage = objects::BaseImage { name, id, swarm_digest }
     omitted FileNotes = objects::FileNotes { directory, repository, warnings }

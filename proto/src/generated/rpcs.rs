@@ -91,6 +91,7 @@ pub mod control {
     pub const ROLLBACK_STACK: Rpc<swarm::control::v1::RollbackStackRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStack");
     pub const ROLLBACK_STACK_DATA: Rpc<swarm::control::v1::RollbackStackDataRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStackData");
     pub const REMOVE_STACK: Rpc<swarm::control::v1::RemoveStackRequest> = Rpc::new("/swarm.control.v1.Control/RemoveStack");
+    pub const MOVE_STACK: Rpc<swarm::control::v1::MoveStackRequest> = Rpc::new("/swarm.control.v1.Control/MoveStack");
     pub const WATCH_STACK: Rpc<swarm::control::v1::WatchStackRequest> = Rpc::new("/swarm.control.v1.Control/WatchStack");
     pub const GET_STACK_RULES: Rpc<swarm::control::v1::GetStackRulesRequest> = Rpc::new("/swarm.control.v1.Control/GetStackRules");
     pub const LIST_DEPLOYMENTS: Rpc<swarm::control::v1::ListDeploymentsRequest> = Rpc::new("/swarm.control.v1.Control/ListDeployments");
@@ -169,6 +170,7 @@ pub mod volumes {
     pub const COMPARE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/CompareFiles");
     pub const STAGE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/StageFiles");
     pub const REMOVE_OF_STACK: Rpc<swarm::daemon::v1::RemoveStackVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/RemoveOfStack");
+    pub const FIND_PATHS: Rpc<swarm::daemon::v1::FindPathsRequest> = Rpc::new("/swarm.daemon.v1.Volumes/FindPaths");
     pub const LIST_TRASH: Rpc<swarm::daemon::v1::ListTrashRequest> = Rpc::new("/swarm.daemon.v1.Volumes/ListTrash");
     pub const RESTORE_FROM_TRASH: Rpc<swarm::daemon::v1::RestoreFromTrashRequest> = Rpc::new("/swarm.daemon.v1.Volumes/RestoreFromTrash");
     pub const EMPTY_TRASH: Rpc<swarm::daemon::v1::EmptyTrashRequest> = Rpc::new("/swarm.daemon.v1.Volumes/EmptyTrash");

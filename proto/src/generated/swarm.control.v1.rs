@@ -845,6 +845,9 @@ pub struct ChangePlan {
     /// In a deployment, a sentence about the nodes of each set that gets new members.
     #[prost(string, repeated, tag = "11")]
     pub new_sets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In a deployment, sentences about the node of a new stack, and about the paths that it creates.
+    #[prost(string, repeated, tag = "60")]
+    pub placement: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only in the dry run of a deployment, and in one that has stopped for saving.
     #[prost(message, optional, tag = "30")]
     pub saving: ::core::option::Option<SavePlan>,
@@ -1071,6 +1074,12 @@ pub struct DeployStackRequest {
     /// The services that are deployed as with RESOLVE_IMAGES_CHANGED.
     #[prost(string, repeated, tag = "31")]
     pub kept_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The key of the node for a new stack with Compose's rules.
+    #[prost(string, optional, tag = "60")]
+    pub node: ::core::option::Option<::prost::alloc::string::String>,
+    /// Ignored for a deployer.
+    #[prost(message, optional, tag = "61")]
+    pub survey: ::core::option::Option<super::super::objects::v1::PathSurvey>,
 }
 /// The data to save before a deployment that changes an image or runs a migration.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1173,6 +1182,46 @@ pub struct DeployStackResponse {
     >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveStackRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Key of the target.
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    /// One of the `sources` of an earlier response. Without it, nothing changes.
+    #[prost(string, tag = "3")]
+    pub from: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MoveStackResponse {
+    /// With `from`, only this is set: the ID for GetVolumeMove.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// IDs of the target, and of the other nodes that still have parts of the stack.
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub paths: ::prost::alloc::vec::Vec<MovedPath>,
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A path or a device that the target of a move must have.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MovedPath {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// ID of the node on which the stack uses it now.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_written: bool,
+    /// Whether a node creates a directory there if it is missing.
+    #[prost(bool, tag = "4")]
+    pub is_created: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetStackRulesRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -1199,6 +1248,9 @@ pub struct GetStackRulesResponse {
     /// Whether the manager knows `stops_for_saving`.
     #[prost(bool, tag = "30")]
     pub plans_saving: bool,
+    /// Whether the manager knows `node` and `survey`.
+    #[prost(bool, tag = "60")]
+    pub selects_node: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOutdatedImagesRequest {
@@ -2631,6 +2683,13 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn move_stack(&self, request: MoveStackRequest) -> Call<MoveStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/MoveStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn watch_stack(&self, request: WatchStackRequest) -> Opening<StackProgress> {
             self.0
                 .open(
@@ -3112,6 +3171,11 @@ pub mod control_server {
             &self,
             request: Request<RemoveStackRequest>,
         ) -> Result<Response<RemoveStackResponse>, Status>;
+        /// Moves a stack with its volumes. The caller checks that the target has its absolute paths.
+        async fn move_stack(
+            &self,
+            request: Request<MoveStackRequest>,
+        ) -> Result<Response<MoveStackResponse>, Status>;
         /// Judges the deployment of the services that a command waits for, now and after each change.
         async fn watch_stack(
             &self,
@@ -3379,6 +3443,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/RemoveStack" => {
                     call.single(self, Self::remove_stack, one)
+                }
+                "/swarm.control.v1.Control/MoveStack" => {
+                    call.single(self, Self::move_stack, one)
                 }
                 "/swarm.control.v1.Control/WatchStack" => {
                     call.single(self, Self::watch_stack, many)

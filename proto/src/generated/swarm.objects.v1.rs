@@ -1677,6 +1677,60 @@ pub struct Stack {
     /// The builds of the images that its services have or can return to, the latest one first.
     #[prost(message, repeated, tag = "9")]
     pub builds: ::prost::alloc::vec::Vec<BuildRecord>,
+    #[prost(message, optional, tag = "60")]
+    pub home: ::core::option::Option<StackHome>,
+}
+/// Where a stack with Compose's rules belongs. All nodes are IDs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StackHome {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The services that need a device of a node or read its files, by their names.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub readers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The version of the store at the last move of the stack.
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+    /// The move of volumes at whose switch the rest of the stack follows them.
+    #[prost(uint64, optional, tag = "4")]
+    pub move_id: ::core::option::Option<u64>,
+}
+/// The answers of the nodes to a client that is about to deploy. All nodes are IDs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PathSurvey {
+    #[prost(string, repeated, tag = "1")]
+    pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub answers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        FoundPaths,
+    >,
+    #[prost(string, repeated, tag = "3")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes on which Docker has volumes or containers of the project.
+    #[prost(string, repeated, tag = "4")]
+    pub docker_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Those of the requested paths that exist on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FoundPaths {
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub paths: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        FoundPath,
+    >,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundPath {
+    /// Whether it is a directory without entries.
+    #[prost(bool, tag = "1")]
+    pub is_empty: bool,
+    /// It is equal on the nodes that mount the path from the same file server.
+    #[prost(uint64, tag = "2")]
+    pub identity: u64,
 }
 /// The image that a build has produced for a service, and what it was built from.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,6 +1,7 @@
 //! The volumes of this machine.
 
 mod archives;
+mod paths;
 pub mod pause;
 mod project;
 pub mod saving;

@@ -37,6 +37,7 @@ service! {
         update(wire::UpdateVolumeRequest) -> wire::UpdateVolumeResponse;
         remove(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
         prune(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
+        find_paths(wire::FindPathsRequest) -> wire::FindPathsResponse;
         empty_trash(wire::EmptyTrashRequest) -> wire::EmptyTrashResponse;
     }
     requests with metadata {
@@ -95,6 +96,18 @@ async fn list(
     let backup_copy_bytes = if request.with_sizes { api.backup_copy_sizes().await } else { vec![] };
     let trash_bytes = if request.with_sizes { api.trash_sizes().await } else { vec![] };
     Ok(wire::ListVolumesResponse { volumes, backup_copy_bytes, trash_bytes })
+}
+
+async fn find_paths(
+    api: &Volumes,
+    request: wire::FindPathsRequest,
+) -> Reply<wire::FindPathsResponse> {
+    if let Some(path) = request.paths.iter().find(|path| !path.starts_with('/')) {
+        return Err(tonic::Status::invalid_argument(format!("{path:.70?} is no absolute path")));
+    }
+    let found = api.find_paths(request.paths).await;
+    let found = found.map_err(|error| tonic::Status::failed_precondition(error.to_string()))?;
+    Ok(wire::FindPathsResponse { found: Some((&found).into()) })
 }
 
 async fn inspect(

@@ -60,7 +60,7 @@ pub fn objects_text(plan: &ChangePlan) -> String {
     for object in &plan.objects {
         push_object(&mut page, object);
     }
-    for sentence in &plan.new_sets {
+    for sentence in plan.placement.iter().chain(&plan.new_sets) {
         push_line(&mut page, sentence);
     }
     page

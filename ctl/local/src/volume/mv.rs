@@ -158,7 +158,16 @@ async fn move_volume(
     for warning in &started.warnings {
         output::note(format!("warning: {warning}"));
     }
-    let id = started.id;
+    finish(connection, started.id, tried).await
+}
+
+/// Waits for the end of a move, adds its volumes to `tried`, and returns them unless it was canceled.
+#[boxed::local_future]
+pub async fn finish(
+    connection: &Connection,
+    id: u64,
+    tried: &mut BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(

@@ -43,6 +43,9 @@ pub(crate) struct DeployApplication {
     /// Convert the stack to these rules [default: its present ones, or compose for a new stack]
     #[arg(long, value_enum)]
     rules: Option<RulesName>,
+    /// Node for a new stack [default: the one with its paths and devices, or else with the fewest tasks]
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
     #[command(flatten)]
     plan: PlanFlags,
     /// Save volumes of any size before a new image or a migration, or none [default: up to 2 GiB on each node]
@@ -62,6 +65,9 @@ impl DeployApplication {
         let choice = Choice::new(self.rules, Rules::Compose);
         let mut deployment = Deployment::read(host, &self.deploy, choice).await?;
         deployment.saving.scope = self.save_data.unwrap_or(SaveData::Usual);
+        if let Some(node) = &self.node {
+            deployment.select_node(node.clone())?;
+        }
         let name = deployment.project.name.clone();
         if self.rules.is_none() && deployment.rules == Rules::Docker {
             output::note(format!(

@@ -27,6 +27,7 @@ use types::deployment::Commit;
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
 use types::stack::Rules;
+use types::stack::home::Survey;
 use types::{ChangePlan, ServiceSpec, StackSpec, Timestamp};
 
 use super::builds::StackBuilds;
@@ -38,7 +39,7 @@ use super::request::{DeployFlags, plan_or_problems};
 use super::saving::{SaveData, Saving};
 use super::stored::{Choice, Stored};
 use super::transfer::{FileVerdict, IfChanged, Transfer, specs};
-use super::{commit, off_thread, report};
+use super::{commit, off_thread, report, survey};
 use crate::commands::route;
 use crate::commands::service::Operation;
 
@@ -73,6 +74,10 @@ pub(super) struct Deployment<'f> {
     deployed: Vec<ServiceSpec>,
     /// The ID of the node for each volume with mounted paths, as the preview has selected it.
     volume_nodes: BTreeMap<String, String>,
+    /// The node that the user has named for a new stack.
+    node: Option<String>,
+    /// `None` if the manager is too old to select the node of a stack.
+    survey: Option<Survey>,
     for_request: ReadAhead<ForRequest>,
     pub(super) unchanged: ReadAhead<Unchanged>,
     pub(super) saving: Saving,
@@ -112,6 +117,7 @@ impl<'f> Deployment<'f> {
         let earlier_notes = stored.notes.clone();
         let reusable_builds = stored.reusable_builds.clone();
         let knows_fixed_addresses = stored.knows_fixed_addresses;
+        let mut survey = stored.selects_node.then(Survey::default);
         let mut project = files.load(stored)?;
         super::stored::check_fixed_addresses(&project, knows_fixed_addresses)?;
         let builds = StackBuilds::new(&project, &deployed, reusable_builds);
@@ -129,6 +135,10 @@ impl<'f> Deployment<'f> {
             predecessors =
                 Box::pin(Predecessors::find(host, &connection, &project, &deployed)).await?;
         }
+        if let Some(survey) = survey.as_mut().filter(|_| rules == Rules::Compose && !is_deployer) {
+            *survey = Box::pin(survey::of_new_paths(&connection, &project.stack(), &deployed)).await?;
+            survey.docker_nodes.extend(&predecessors.docker_nodes);
+        }
         Ok(Self {
             flags,
             connection,
@@ -144,10 +154,22 @@ impl<'f> Deployment<'f> {
             predecessors,
             deployed,
             volume_nodes: BTreeMap::new(),
+            node: None,
+            survey,
             for_request,
             unchanged: ReadAhead::NONE,
             saving,
         })
+    }
+
+    /// Fails if the manager would ignore the node.
+    pub(super) fn select_node(&mut self, node: String) -> Result<(), Error> {
+        if self.survey.is_none() {
+            let problem = "the manager is too old for --node: run `swarmctl upgrade`";
+            return Err(Error::Failed(problem.to_owned()));
+        }
+        self.node = Some(node);
+        Ok(())
     }
 
     /// Deploys the stack, and prints and returns its changes.
@@ -401,6 +423,8 @@ impl<'f> Deployment<'f> {
             builds: self.builds.records.iter().map(Into::into).collect(),
             commit: self.commit.as_ref().map(Into::into),
             volume_nodes: self.volume_nodes.clone(),
+            node: self.node.clone(),
+            survey: self.survey.as_ref().map(Into::into),
             notes: Some((&self.notes.present).into()),
             ..self
                 .flags

@@ -47,7 +47,7 @@ pub(super) async fn print_changes(
         }
         output::write(&change_plan::fields_text(object))?;
     }
-    plan.new_sets.iter().try_for_each(output::line)?;
+    plan.placement.iter().chain(&plan.new_sets).try_for_each(output::line)?;
     if !has_changes(plan) && plan.target.is_none() {
         output::line(format!("Stack {stack} is up to date: nothing changed"))?;
     }

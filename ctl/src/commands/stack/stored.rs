@@ -62,6 +62,8 @@ pub(super) struct Stored {
     pub(super) knows_fixed_addresses: bool,
     /// Whether the manager tells which data a deployment saves.
     pub(super) plans_saving: bool,
+    /// Whether the manager selects the node of a stack.
+    pub(super) selects_node: bool,
 }
 
 impl Stored {
@@ -91,6 +93,7 @@ impl Stored {
                 stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
                 stored.knows_fixed_addresses = response.knows_fixed_addresses;
                 stored.plans_saving = response.plans_saving;
+                stored.selects_node = response.selects_node;
                 stored.deployed.volumes.extend(response.directory_volumes);
                 let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
                 stored.reusable_builds = builds.collect::<Result<_, _>>()?;

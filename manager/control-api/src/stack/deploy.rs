@@ -44,7 +44,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
         draft.remove_all_except(&inputs.positions);
     }
     rules::check_conversions(draft);
-    sources::plan(draft, &inputs.volume_nodes);
+    sources::plan(draft, inputs)?;
     super::sets::describe_new(draft);
     sequence::queue(draft);
     draft.sort_changes(&inputs.positions);

@@ -43,6 +43,12 @@ pub(super) struct Changes {
     pub(super) risks: Vec<Risk>,
     /// See [`ChangePlan::new_sets`].
     pub(super) new_sets: Vec<String>,
+    /// See [`ChangePlan::placement`].
+    pub(super) placement: Vec<String>,
+    /// The node that a first deployment has selected.
+    pub(super) home: Option<NodeId>,
+    /// New entries for [`types::stack::home::Home::readers`].
+    pub(super) readers: BTreeMap<String, NodeId>,
     /// See [`ChangePlan::target`].
     pub(super) target: Option<String>,
     /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
@@ -73,6 +79,7 @@ impl Changes {
             warnings,
             volume_nodes,
             new_sets: self.new_sets,
+            placement: self.placement,
             target: self.target,
             saving: self.saving,
             ..ChangePlan::default()
@@ -425,6 +432,7 @@ impl<'a> Draft<'a> {
         let stored_leaving = stored.as_ref().map(|stack| stack.leaving.clone()).unwrap_or_default();
         let is_unchanged = self.actions.is_empty() && leaving == stored_leaving;
         let sources = self.sources();
+        let home = self.home();
         let builds = self.api.builds_to_store(&self.state, &self.stack, &self.new_builds);
         let notes = self.notes.clone();
         if is_unchanged && self.keeps_rollback_data {
@@ -459,6 +467,7 @@ impl<'a> Draft<'a> {
                 deployment,
                 is_firewalled,
                 sources,
+                home,
                 builds,
                 notes,
             })),
@@ -471,6 +480,7 @@ impl<'a> Draft<'a> {
                 deployment,
                 is_firewalled,
                 sources,
+                home,
                 builds,
                 notes,
                 ..Stack::clone(&stored)

@@ -6,6 +6,7 @@ use seal::{Plain, StoreKey};
 use store::Kind;
 use types::image::ImageName;
 use types::secret::ContentSpec;
+use types::stack::home::Survey;
 use types::stack::{STACK_LABEL, StackContent};
 use types::{NetworkSpec, NodeId, ServiceSpec};
 
@@ -36,6 +37,8 @@ pub(super) struct Inputs {
     pub(super) prune: bool,
     pub(super) changes_rules: bool,
     pub(super) volume_nodes: BTreeMap<String, NodeId>,
+    pub(super) node: Option<String>,
+    pub(super) survey: Survey,
     /// Whether this is a plan whose images may not be built yet.
     pub(super) may_lack_images: bool,
     pub(super) warnings: Vec<String>,
@@ -101,6 +104,8 @@ impl Inputs {
             prune: request.prune,
             changes_rules: request.changes_rules,
             volume_nodes: request.volume_nodes,
+            node: request.node,
+            survey: if api.deployer.is_some() { Survey::default() } else { request.survey },
             may_lack_images: request.dry_run && request.images == ResolveImages::Never,
             warnings: images.warnings,
             problems: images.problems,

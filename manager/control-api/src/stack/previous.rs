@@ -127,6 +127,7 @@ impl Draft<'_> {
             deployment: Some(deployment.clone()),
             is_firewalled: true,
             sources: self.sources(),
+            home: self.home(),
             builds: self.api.builds_to_store(&self.state, &self.stack, &self.new_builds),
             notes: self.notes.clone(),
         };

@@ -14,24 +14,28 @@ use types::{NodeId, Service, ServiceSpec};
 use volumes::{Obstacle, Volumes, hostname, named_volumes, runs_on_one_node};
 
 use super::draft::Draft;
-use super::inputs::problem_of;
-use crate::ObjectProblem;
+use super::home;
+use super::inputs::{Inputs, problem_of};
+use crate::{Error, ObjectProblem};
 
 pub(super) const MOUNTS_FIELD: &str = "ContainerSpec.Mounts";
 
-/// Selects the nodes for the planned services. The client has sent files to the `requested` ones.
-pub(super) fn plan(draft: &mut Draft<'_>, requested: &BTreeMap<String, NodeId>) {
-    let state = &draft.state;
+/// Selects the nodes for the planned services.
+pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> {
+    let wishes = draft.wishes(inputs, home::requested_node(draft, inputs)?);
+    let state = &draft.without_outdated_paths(&wishes);
     let services = compose_services(state, &draft.stack);
     if services.is_empty() {
-        return;
+        return Ok(());
     }
+    let sites = scheduler::select_nodes(state, &draft.stack, &wishes);
+    home::describe(draft, &wishes, &sites);
     let paths = Paths {
         state,
         volumes: Volumes::new(state).without_reservations(),
         directories: Volumes::new(&draft.before).directory_volumes(&draft.stack),
-        nodes: scheduler::nodes_of_sources(state, &draft.stack, requested),
-        requested,
+        nodes: sites.sources,
+        requested: wishes.sent,
     };
     for service in services {
         let spec = &service.spec;
@@ -61,7 +65,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, requested: &BTreeMap<String, NodeId>) 
         }
     }
     // The tasks of an existing stack show which copy is in use.
-    if draft.before.services_of_stack(&draft.stack).next().is_none() {
+    if wishes.is_first {
         draft
             .changes
             .warnings
@@ -69,6 +73,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, requested: &BTreeMap<String, NodeId>) 
     }
     let selected = paths.nodes.into_iter().filter_map(|(source, node)| Some((source, node.ok()?)));
     draft.changes.source_nodes = selected.collect();
+    Ok(())
 }
 
 impl Draft<'_> {
@@ -97,7 +102,7 @@ impl Draft<'_> {
     }
 }
 
-fn compose_services<'s>(state: &'s State, stack: &str) -> Vec<&'s Service> {
+pub(super) fn compose_services<'s>(state: &'s State, stack: &str) -> Vec<&'s Service> {
     let services = state.services_of_stack(stack).map(|service| &**service);
     services.filter(|service| service.spec.task.rules().sends_paths()).collect()
 }

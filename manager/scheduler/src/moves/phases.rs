@@ -16,6 +16,7 @@ use volumes::{
 };
 
 use super::imports::import_move;
+use super::stacks::StackMove;
 use super::start::{Bundle, MoveRequest};
 use super::{migrations, restores};
 use crate::stops::awaits_migration;
@@ -71,6 +72,7 @@ impl Planner for VolumeMover {
         let mut kept = vec![];
         let mut has_changed = false;
         let mut switched = vec![];
+        let mut records = vec![];
         let mut due = BTreeSet::new();
         // Volumes of the moves that are kept for a stored task. Later moves of these volumes are
         // kept too, because the successor of that task finds its volume through the whole chain.
@@ -93,11 +95,14 @@ impl Planner for VolumeMover {
             if moving.phase == MovePhase::Copying && now < images_due_at {
                 plan.wake_at_latest(images_due_at);
             }
-            let next = advance(state, moving, now);
+            let mut next = advance(state, moving, now);
             has_changed |= next.is_some();
             let has_switched =
                 |next: &VolumeMove| next.phase == MovePhase::Switched && !moving.phase.is_decided();
-            switched.extend(next.clone().filter(has_switched));
+            if let Some(next) = next.as_mut().filter(|next| has_switched(next)) {
+                records.extend(StackMove::of_move(state, next).map(|stack| stack.switch(next)));
+                switched.push(next.clone());
+            }
             due.extend(next.iter().flat_map(|next| migrations::due(moving, next)));
             kept.push(next.map_or(Cow::Borrowed(moving), Cow::Owned));
         }
@@ -113,7 +118,8 @@ impl Planner for VolumeMover {
                 note_switch(&mut cluster, moving);
             }
             let runs = due.into_iter().filter_map(|name| migrations::queue(state, name, now));
-            plan.transactions.push(runs.chain([Action::Update(cluster.into())]).collect());
+            let stacks = records.into_iter().map(|record| Action::Update(record.into()));
+            plan.transactions.push(runs.chain(stacks).chain([Action::Update(cluster.into())]).collect());
         }
         self.note_slots(state, &mut plan);
         plan
@@ -342,7 +348,10 @@ fn unchanged_bundle<'s>(
     source: &Node,
     moving: &VolumeMove,
 ) -> Result<Bundle<'s>, String> {
-    let bundle = Bundle::of(state, source, moving.volumes.clone())?;
+    let mut bundle = Bundle::of(state, source, moving.volumes.clone())?;
+    if let Some(stack) = StackMove::of_move(state, moving) {
+        bundle.add_stack(stack.members());
+    }
     if let Some(other) = bundle.volumes.difference(&moving.volumes).next() {
         return Err(format!("a service now also needs volume {other}: try again"));
     }

@@ -209,7 +209,7 @@ pub(super) fn best_target(
     }
 }
 
-fn check_can_move_volumes(node: &Node) -> Result<(), String> {
+pub(super) fn check_can_move_volumes(node: &Node) -> Result<(), String> {
     if node.status.state != NodeState::Ready {
         return Err(format!("node {} is {}", node.hostname(), node.status.state));
     }
@@ -227,6 +227,8 @@ pub(super) struct Bundle<'s> {
     users: Vec<VolumeUser<'s>>,
     /// Under Compose's rules, all members of the groups that move, also those without volumes.
     pub(super) companions: BTreeSet<ServiceId>,
+    /// The services of a stack that moves as a whole. The user has copied their absolute paths.
+    of_stack: Vec<&'s Service>,
 }
 
 /// A task that mounts volumes of the source: an existing one, or the next one of a service.
@@ -282,7 +284,7 @@ impl<'s> Bundle<'s> {
             volumes.extend(user.volumes.iter().cloned());
             users.push(user);
         }
-        Ok(Self { volumes, source: Some(source.id), users, companions })
+        Ok(Self { volumes, source: Some(source.id), users, companions, of_stack: vec![] })
     }
 
     /// The volumes of one slot, which come from a backup, with the services that will use them.
@@ -295,7 +297,15 @@ impl<'s> Bundle<'s> {
             volumes: volumes.clone(),
         };
         let users = services.iter().copied().map(user).collect();
-        Self { volumes: volumes.clone(), source: None, users, companions: BTreeSet::new() }
+        Self { volumes: volumes.clone(), source: None, users, companions: BTreeSet::new(), of_stack: vec![] }
+    }
+
+    pub(super) fn without_volumes(source: NodeId) -> Self {
+        Self { source: Some(source), ..Self::of_restore(&[], &BTreeSet::new()) }
+    }
+
+    pub(super) fn add_stack(&mut self, members: &[&'s Service]) {
+        self.of_stack = members.to_vec();
     }
 
     fn nodes_of_stack(&self, model: &Volumes<'_>) -> BTreeSet<NodeId> {
@@ -322,24 +332,32 @@ impl<'s> Bundle<'s> {
             return Err(format!("node {name} already has a volume {volume}"));
         }
         for member in self.companions.iter().filter_map(|id| state.service(*id)) {
-            if let Some(source) = model.bind_outside(member, node.id) {
+            let follows = self.of_stack.iter().any(|other| other.id == member.id);
+            if let Some(source) = model.bind_outside(member, node.id).filter(|_| !follows) {
                 return Err(format!(
                     "service {} has data in bind mount {source}, which cannot move: copy it, and \
-                     add the constraint node.hostname=={name}",
+                     use `swarmctl stack move`",
                     member.spec.name
                 ));
             }
         }
         let loads = Loads::of(state.tasks_on_node(node.id));
         let planned = PlannedNode::new(node, &loads);
-        for user in &self.users {
-            let requirements = Requirements::new(user.service.id, user.spec, user.host_ports)
-                .with_trusted_keys(trusted_keys(state), user.spec);
+        let users = self.users.iter().map(|user| (user.service, user.spec, user.host_ports));
+        let tasks = self.of_stack.iter().flat_map(|member| {
+            let on_source = state
+                .tasks_of_service(member.id)
+                .filter(|task| task.is_runnable() && task.node_id == self.source);
+            on_source.map(move |task| (*member, &*member.spec.task, &task.host_ports[..]))
+        });
+        for (service, spec, host_ports) in users.chain(tasks) {
+            let requirements = Requirements::new(service.id, spec, host_ports)
+                .with_trusted_keys(trusted_keys(state), spec);
             if requirements.check(planned).is_err() {
                 let problem = RejectionCounts::of(&requirements, [planned]).explain();
                 return Err(format!(
                     "service {} cannot run on node {name}: {problem}",
-                    user.service.spec.name
+                    service.spec.name
                 ));
             }
         }
@@ -363,6 +381,13 @@ impl<'s> Bundle<'s> {
         }
         total
     }
+}
+
+/// The volumes that some services have on a node.
+pub(super) fn volumes_of(state: &State, node: &Node, services: &[&Service]) -> BTreeSet<String> {
+    let mut users = all_users(state, node);
+    users.retain(|user| services.iter().any(|service| service.id == user.service.id));
+    users.into_iter().flat_map(|user| user.volumes).collect()
 }
 
 /// The users of a node's volumes: its tasks that have or will have a successor, and the services

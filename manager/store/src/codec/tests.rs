@@ -39,6 +39,12 @@ fn stack() -> types::Stack {
         meta: types::Meta::default(),
         name: "shop".into(),
         is_firewalled: true,
+        home: types::stack::home::Home {
+            node: Some(NodeId::from_number(9)),
+            readers: [("shop_web".into(), NodeId::from_number(9))].into(),
+            since: types::Version { index: 7 },
+            move_id: Some(8),
+        },
         builds: vec![types::stack::builds::BuildRecord {
             service: "web".into(),
             bases: vec![Default::default()],

@@ -16,4 +16,5 @@ mod overlay;
 mod partition;
 mod releases;
 mod routes;
+mod sidecars;
 mod verify;

@@ -192,6 +192,28 @@ fn keys_that_need_one_machine_suggest_compose_up() {
 }
 
 #[test]
+fn sidecar_is_the_end_of_a_chain_and_is_awaited() {
+    let text = "services: {a: {image: x, network_mode: 'service:b', container_name: app}, \
+                b: {image: x, network_mode: 'service:c'}, c: {image: x}}";
+    let project = FakeSource::new(text).load(COMPOSE_STACK).unwrap();
+    assert!(project.warnings.is_empty(), "{:?}", project.warnings);
+    let [a, b, c] = &project.stack().services[..] else { panic!("three services") };
+    assert_eq!([a, b].map(|guest| guest.task.sidecar()), [Some(&*c.name); 2]);
+    assert_eq!([a, b, c].map(|service| service.task.is_sidecar()), [false, false, true]);
+    assert_eq!(a.task.networks[0].target.to_string(), "none");
+    assert_eq!((&a.depends_on[0].service, a.depends_on[0].restart), (&b.name, true));
+    for (keys, expected) in [
+        ("network_mode: 'service:missing'", "does not exist"),
+        ("network_mode: 'service:a'", "a -> a"),
+        ("network_mode: 'service:b', ports: ['80:80']", "publish them there"),
+        ("network_mode: 'service:b', networks: [default]", "exclude each other"),
+    ] {
+        let errors = file(keys, "").errors(COMPOSE_STACK);
+        assert!(errors.contains(expected), "{keys}: {errors}");
+    }
+}
+
+#[test]
 fn fixed_addresses_become_part_of_the_spec() {
     let keys = "networks: {default: {ipv4_address: 10.0.0.9, ipv6_address: 'fd00::9'}}";
     let project = file(keys, "").load(COMPOSE_STACK).unwrap();

@@ -374,6 +374,11 @@ async fn rules_of_compose_give_a_deployer_paths_but_no_privileges() {
     for (source, options, expected) in [
         ("shop.dir.data", ComposeOptions { privileged: true, ..plain() }, "cannot use privileged"),
         ("shop.dir.data", ComposeOptions { host_pid: true, ..plain() }, "cannot use pid: host"),
+        (
+            "shop.dir.data",
+            ComposeOptions { network_of: Some("blog_vpn".into()), ..plain() },
+            "a sidecar outside of its stack",
+        ),
         ("blog.dir.data", plain(), "does not start with shop_"),
         ("shop.dir.{{.Task.Slot}}", plain(), "does not start with shop_"),
         ("shop_x.dir.data", plain(), "also fits another stack"),

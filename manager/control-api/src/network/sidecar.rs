@@ -62,3 +62,51 @@ fn sidecar_problem(spec: &ServiceSpec) -> Option<String> {
         Some(_) => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use store::{Action, Transaction};
+    use types::network::{NetworkAttachmentSpec, PublishedPort};
+    use types::service::ServiceMode;
+    use types::stack::STACK_LABEL;
+    use types::update::UpdateOrder;
+    use types::{Timestamp, Version};
+
+    use super::*;
+
+    #[test]
+    fn guest_has_no_way_out_of_its_own_and_its_sidecar_has_one_task() {
+        let mut vpn = types::testing::service_on(1, &[], &[]);
+        Arc::make_mut(&mut vpn.spec.task).compose.get_or_insert_default().is_sidecar = true;
+        let sidecar = vpn.spec.clone();
+        let mut guest = types::testing::service_on(2, &[], &[]).spec;
+        let task = Arc::make_mut(&mut guest.task);
+        task.compose.get_or_insert_default().network_of = Some(sidecar.name.clone());
+        task.networks = vec![NetworkAttachmentSpec { target: "none".into(), ..Default::default() }];
+        let mut state = State::default();
+        let actions = vec![Action::Create(vpn.into())];
+        state.apply(Version { index: 1 }, &Transaction { now: Timestamp(1), actions }).unwrap();
+
+        type Change = fn(&mut ServiceSpec);
+        let table: [(&ServiceSpec, Change, &str); 9] = [
+            (&guest, |spec| spec.mode = ServiceMode::Replicated { replicas: 2 }, ""),
+            (&guest, |spec| Arc::make_mut(&mut spec.task).networks.clear(), "no networks"),
+            (&guest, |spec| spec.endpoint.ports.push(PublishedPort::default()), "no ports"),
+            (&guest, |spec| spec.mode = ServiceMode::Global {}, "use replicas"),
+            (&guest, |spec| spec.labels = [(STACK_LABEL.into(), "b".into())].into(), "another"),
+            (&sidecar, |spec| spec.mode = ServiceMode::Replicated { replicas: 0 }, ""),
+            (&sidecar, |spec| spec.mode = ServiceMode::Replicated { replicas: 2 }, "1 replica"),
+            (&sidecar, |spec| spec.mode = ServiceMode::Global {}, "not global"),
+            (&sidecar, |spec| spec.update_config.order = UpdateOrder::StartFirst, "stop-first"),
+        ];
+        for (spec, change, expected) in table {
+            let mut changed = spec.clone();
+            change(&mut changed);
+            let problem = check(&state, &changed).err().map(|error| error.to_string());
+            assert_eq!(problem.is_none(), expected.is_empty(), "{problem:?}");
+            assert!(problem.unwrap_or_default().contains(expected), "{expected}");
+        }
+    }
+}

@@ -13,7 +13,8 @@ use crate::{Unfit, unfit_groups};
 
 impl World {
     /// Creates services with one waiting task each. The words of a description are volumes, a path,
-    /// `@NODE` for a constraint, a number of CPUs, `job`, `replicated` or `compose`.
+    /// `@NODE` for a constraint, a number of CPUs, `job`, `replicated`, `compose`, `foreign` for
+    /// another stack, `sidecar`, or `guest` for the network of the first service.
     fn deploy(&mut self, descriptions: &[&str]) {
         for description in descriptions {
             let number = self.state.services().count() as u128 + 1;
@@ -67,6 +68,13 @@ fn add_setting(service: &mut Service, word: &str) {
         spec.resources.reservations.nano_cpus = cpus * CPU;
     } else if word == "compose" {
         spec.compose = Some(ComposeOptions::default());
+    } else if word == "sidecar" {
+        spec.compose.get_or_insert_default().is_sidecar = true;
+    } else if word == "guest" {
+        let first = types::testing::service_on(1, &[], &[]);
+        spec.compose.get_or_insert_default().network_of = Some(first.spec.name);
+    } else if word == "foreign" {
+        service.spec.labels.insert(STACK_LABEL.to_owned(), "blog".to_owned());
     } else if word == "job" {
         service.spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     } else if word == "replicated" {
@@ -98,6 +106,30 @@ fn first_task_selects_a_node_for_its_whole_group() {
         let mut world = World::with_nodes(3);
         world.deploy(services);
         assert_eq!((world.unfit(), &*world.plan_nodes()), (unfit, nodes), "{services:?}");
+    }
+}
+
+#[test]
+fn guest_only_runs_on_the_node_of_its_sidecar() {
+    // Only n2 has the volume `old`, and n3 has an earlier release.
+    let table: [(&[&str], &str, &str); 8] = [
+        (&["sidecar", "guest"], "n1 n1", ""),
+        (&["sidecar", "guest @n2 replicated"], "n2 n2", ""),
+        (&["sidecar", "guest old"], "n2 n2", ""),
+        (&["sidecar @n1", "guest @n2"], "n1 -", "shares its network with a service on node n1"),
+        (&["sidecar 3", "guest 3"], "n1 -", "insufficient resources on 1 node"),
+        (&["sidecar @n1", "guest old"], "- -", "which has no node"),
+        (&["sidecar @n3", "guest"], "- -", "which has no node"),
+        (&["sidecar foreign", "guest"], "n1 -", "does not exist"),
+    ];
+    for (services, nodes, reason) in table {
+        let mut world = World::with_nodes(3);
+        world.add_volume(2, "old");
+        world.edit_node(3, |node| node.description.as_mut().unwrap().feature_level = 14);
+        world.deploy(services);
+        world.step();
+        assert_eq!(world.plan_nodes(), nodes, "{services:?}");
+        assert!(world.reason_of(2).contains(reason), "{services:?}: {}", world.reason_of(2));
     }
 }
 

@@ -95,8 +95,9 @@ impl fmt::Display for Obstacle {
                 text
             }
             Self::BindMount { source, node } => format!(
-                "node {node}, which has the data of bind mount {source}: to start without it, add \
-                 a constraint that selects one other node"
+                "node {node}, which has the data of bind mount {source}: to use a copy, run \
+                 `swarmctl stack move STACK --to NODE`; to start without it, add a constraint that \
+                 selects one other node"
             ),
             Self::InUse { volume, task } => format!("{task} to leave volume {volume}"),
         };

@@ -4,6 +4,7 @@
 mod builds;
 mod data;
 mod history;
+mod home;
 mod outdated;
 mod protections;
 mod prune;

@@ -89,7 +89,7 @@ pub(super) async fn accept(fixture: &Fixture, request: DeployStack) -> ChangePla
     Box::pin(fixture.api.deploy_stack(request)).await.unwrap()
 }
 
-async fn refuse(fixture: &Fixture, request: DeployStack, expected: &str) {
+pub(super) async fn refuse(fixture: &Fixture, request: DeployStack, expected: &str) {
     let version = fixture.api.state_version();
     let error = Box::pin(fixture.api.deploy_stack(request)).await.unwrap_err().to_string();
     assert!(error.contains(expected), "{expected}: {error}");
@@ -97,7 +97,7 @@ async fn refuse(fixture: &Fixture, request: DeployStack, expected: &str) {
 }
 
 /// Gives `s_1` a task with a container on n2.
-async fn run_task(fixture: &Fixture) {
+pub(super) async fn run_task(fixture: &Fixture) {
     let task =
         fixture.add_task(1, &stored_service(fixture, "s_1"), "n2", TaskState::Starting).await;
     let container_status = Some(ContainerStatus::default());

@@ -55,6 +55,48 @@ fn group_with_a_writable_bind_mount_does_not_move() {
 }
 
 #[test]
+fn paths_and_other_tasks_of_a_stack_only_follow_at_the_switch() {
+    let mut world = application(&["db /srv/photos", "uploads", ""]);
+    let [source, target] = [1, 2].map(NodeId::from_number);
+    let record = types::Stack {
+        id: types::StackId::from_number(1),
+        meta: types::Meta::default(),
+        name: "s".into(),
+        previous: None,
+        leaving: vec![],
+        deployment: None,
+        is_firewalled: false,
+        sources: [("/srv/photos".to_owned(), Some(source))].into(),
+        builds: vec![],
+        notes: types::stack::FileNotes::default(),
+        home: types::stack::home::Home::default(),
+    };
+    world.apply(vec![Action::Create(record.into())]);
+    let state = &world.state;
+    let stack = StackMove::new(state, state.stack_by_name("s").unwrap(), state.node(target).unwrap());
+    let (moving, record) = stack.plan(source, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
+    assert_eq!(names(&moving), "db uploads");
+    let cluster = Cluster { volume_moves: vec![moving], ..Cluster::clone(state.cluster().unwrap()) };
+    world.apply(vec![Action::Update(record.into()), Action::Update(cluster.into())]);
+    let followers = |world: &World| {
+        let writer = world.state.service(ServiceId::from_number(2)).unwrap();
+        let is_stopped = volumes::is_evicted(&world.state, world.task(4));
+        (Volumes::new(&world.state).node_of_paths(writer), is_stopped)
+    };
+    world.report(2, MoveStep::CaughtUp);
+    assert_eq!(world.latest_move().phase, MovePhase::Stopping);
+    assert_eq!(followers(&world), (Some(source), false));
+
+    for task in [2, 3].map(TaskId::from_number) {
+        let running = world.state.task(task).unwrap().status.clone();
+        let status = TaskStatus { state: TaskState::Shutdown, ..running };
+        world.apply(vec![Action::TaskStatus { task, status }]);
+    }
+    world.report(2, MoveStep::Verified);
+    assert_eq!(followers(&world), (Some(target), true));
+}
+
+#[test]
 fn move_follows_the_other_data_of_its_stack() {
     let mut world = application(&["db", "photos"]);
     world.set_volumes(1, &["db"]);

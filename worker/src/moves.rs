@@ -32,7 +32,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use types::NodeId;
 use types::volume_move::{MoveOrder, MovePhase, MoveStep};
-use volume::VolumeStore;
+use volume::{PathOutcome, VolumeStore};
 
 use crate::Engine;
 
@@ -155,7 +155,13 @@ impl VolumeMoves {
                 // This is safe: the volumes then count as in use, and the attempt is repeated.
                 tracing::debug!(%error, "failed to find the containers that have ended");
             }
+            let restored = order.restore.clone().filter(|_| order.to == self.node);
             let settle = move || {
+                if let Some(restore) = restored {
+                    let outcome =
+                        if is_switched { restore::outcome(&restore) } else { PathOutcome::Discard };
+                    volumes.settle_paths(id, &restore.paths, outcome)?;
+                }
                 if has_old_copy {
                     // A fence marks a copy for this move. One that an import has replaced lacks it.
                     volumes.fence_replaced(id, &names)?;

@@ -1,6 +1,6 @@
 //! RPCs for scheduled backups and their restores.
 
-use control_api::{ControlApi, Error, RestoreService, Restoring};
+use control_api::{ControlApi, Error, RestoreEffects, RestoreService, Restoring};
 use proto::control as wire;
 use types::backup::{Origin, RestoreKind};
 
@@ -48,17 +48,25 @@ pub(crate) async fn restore(
         to: unless_empty(&request.to),
         kind,
         repeats_migrations: request.repeats_migrations,
+        paths: &request.paths,
     };
+    let respond = |RestoreEffects { node, paths, other_services }| wire::RestoreServiceResponse {
+        node,
+        paths: Vec::from_iter(paths),
+        other_services: Vec::from_iter(other_services),
+        ..Default::default()
+    };
+    if request.is_preview {
+        return api.preview_restore(restore).map(respond);
+    }
     Ok(match api.restore_service(restore).await? {
         Restoring::Started(id) => wire::RestoreServiceResponse {
             id,
-            absent_node: String::new(),
-            other_services: Vec::from_iter(api.others_in_restore(id)),
             warnings: crate::warnings(&api.risks_of_move(id))
                 .into_iter()
                 .chain(origin.as_ref().and_then(|_| api.warning_of_partial_restore(id)))
                 .collect(),
-            ..Default::default()
+            ..respond(api.effects_of_restore(id))
         },
         Restoring::NeedsConfirmation(absent_node) => {
             wire::RestoreServiceResponse { absent_node, ..Default::default() }

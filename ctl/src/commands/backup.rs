@@ -4,6 +4,7 @@
 mod file;
 mod images;
 pub(crate) mod ls;
+pub(crate) mod paths;
 mod repository;
 pub(crate) mod restore;
 mod run;

@@ -1,27 +1,30 @@
 //! Scheduled backups: their destination, the requests of users, and the start of restores.
 
 mod deployers;
+mod paths;
 mod reports;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use scheduler::RestoreRequest;
-use scheduler::backups::stopped_source;
+use scheduler::backups::{excludes_all, stopped_source};
 use scheduler::restore_tests::tester;
 use store::State;
 use types::backup::{
     BackupList, BackupRecord, BackupResult, Origin, Repository, RestoreKind, RestoreTest, Subject,
 };
-use types::container_spec::MountKind;
 use types::feature_level::{
-    BACKUP_LEVEL, BACKUP_OPTIONS_LEVEL, RESTORE_ORIGIN_LEVEL, RESTORE_TEST_LEVEL,
+    BACKUP_LEVEL, BACKUP_OPTIONS_LEVEL, BACKUP_PATHS_LEVEL, RESTORE_ORIGIN_LEVEL,
+    RESTORE_TEST_LEVEL,
 };
 use types::node::NodeState;
 use types::volume::{can_name, is_valid_volume_name};
-use types::{Service, ServiceId, ServiceSpec};
-use volumes::{Volumes, is_data_bind, saved_mounts};
+use types::volume_move::VolumeMove;
+use types::{Service, ServiceId};
+use volumes::{Volumes, saved_mounts};
 
+pub(crate) use self::paths::{note_paths, omission_warnings};
 use self::reports::store_result;
 use crate::{ControlApi, Error, Invalid, key};
 
@@ -54,6 +57,18 @@ pub struct RestoreService<'a> {
     pub kind: RestoreKind,
     /// See [`types::backup::Restore::repeats_migrations`].
     pub repeats_migrations: bool,
+    /// The absolute paths that are restored too.
+    pub paths: &'a [String],
+}
+
+/// The effects of a restore, about which a client can ask its user.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreEffects {
+    /// The hostname of the target.
+    pub node: String,
+    pub paths: BTreeSet<String>,
+    /// The services that it stops beside its own, because they mount its volumes or paths.
+    pub other_services: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,12 +171,7 @@ impl ControlApi {
     #[must_use]
     pub fn list_backups(&self) -> BackupList {
         let state = self.state();
-        let unsaved = state.services().filter(|service| {
-            let spec = &service.spec;
-            spec.mode.replicas().is_some()
-                && saved_mounts(&spec.task).next().is_some()
-                && spec.backup().is_none()
-        });
+        let unsaved = state.services().filter(|service| has_unsaved_volume(&state, service));
         let mut list = BackupList {
             address: state.backups().map(|backups| backups.address.clone()).unwrap_or_default(),
             backups: scheduler::backups::views(&state),
@@ -203,6 +213,9 @@ impl ControlApi {
                     Err(Error::Precondition("no service of this deployer has a backup".to_owned()))
                 }
                 None => Ok(requested),
+                Some(spec) if spec.backup().is_some() && excludes_all(spec) => {
+                    Err(Error::Precondition(format!("the backups of service {} leave out all its paths", spec.name)))
+                }
                 Some(spec) if spec.backup().is_some() => {
                     Err(Error::Precondition(format!("service {} has no task, and no node can save its volumes", spec.name)))
                 }
@@ -251,20 +264,17 @@ impl ControlApi {
         .await
     }
 
-    /// The services that a restore stops beside its own, because they mount its volumes.
+    /// The effects of a restore that has started.
     #[must_use]
-    pub fn others_in_restore(&self, id: u64) -> BTreeSet<String> {
+    pub fn effects_of_restore(&self, id: u64) -> RestoreEffects {
         let state = self.state();
-        let model = Volumes::new(&state);
-        let mut names = BTreeSet::new();
-        if let Some(moving) = state.volume_moves().iter().find(|moving| moving.id == id)
-            && let Some(restore) = &moving.restore
-        {
-            let users = moving.volumes.iter().flat_map(|name| model.needs(name, moving.from));
-            names.extend(users.map(|(service, _)| service.spec.name.clone()));
-            names.remove(&restore.service_name);
-        }
-        names
+        let found = state.volume_moves().iter().find(|moving| moving.id == id);
+        found.map(|moving| effects(&state, moving)).unwrap_or_default()
+    }
+
+    /// The effects that a restore would have.
+    pub fn preview_restore(&self, request: RestoreService<'_>) -> Result<RestoreEffects, Error> {
+        Ok(effects(&self.state(), &self.plan_restore(request, self.new_move_id())?))
     }
 
     /// Names the volumes of the slot that a restore leaves as they are.
@@ -281,9 +291,8 @@ impl ControlApi {
         })
     }
 
-    /// Starts to restore the volumes of a slot, or joins a restore that does the same.
-    pub async fn restore_service(&self, request: RestoreService<'_>) -> Result<Restoring, Error> {
-        let RestoreService { snapshot, origin, kind, repeats_migrations, .. } = request;
+    fn plan_restore(&self, request: RestoreService<'_>, id: u64) -> Result<VolumeMove, Error> {
+        let RestoreService { snapshot, origin, kind, repeats_migrations, paths, .. } = request;
         origin.map(check_origin).transpose()?;
         if snapshot.len() > SNAPSHOT_ID_LEN
             || !snapshot.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -292,28 +301,30 @@ impl ControlApi {
                 format!("{snapshot:.70?} is not an ID: `swarmctl backup ls SERVICE` lists them");
             return Err(Invalid::new("Snapshot", problem).into());
         }
+        if !paths.is_empty() {
+            self.check_feature_level(BACKUP_PATHS_LEVEL)?;
+        }
         let snapshot = &snapshot.to_ascii_lowercase();
         let state = self.state();
         state.backups().ok_or_else(not_set_up)?;
         let service = key::service(&state, request.key)?;
-        let subject = Subject {
-            service: Some(service.id),
-            slot: select_slot(&state, service, request.slot)?,
-        };
+        let slot = select_slot(&state, service, request.slot)?;
+        let subject = Subject { service: Some(service.id), slot };
         let to = self.optional_node(request.to)?;
-        let restore = RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations };
+        let restore =
+            RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations, paths };
+        scheduler::plan_restore(&state, &restore, id, self.system.now()).map_err(|problem| {
+            Error::Precondition(format!("cannot restore {}.{slot}: {problem}", service.spec.name))
+        })
+    }
+
+    /// Starts to restore the volumes of a slot, or joins a restore that does the same.
+    pub async fn restore_service(&self, request: RestoreService<'_>) -> Result<Restoring, Error> {
+        let kind = request.kind;
         let id = self.new_move_id();
-        let plan = || {
-            scheduler::plan_restore(&self.state(), &restore, id, self.system.now()).map_err(
-                |problem| {
-                    Error::Precondition(format!(
-                        "cannot restore {}.{}: {problem}",
-                        service.spec.name, subject.slot
-                    ))
-                },
-            )
-        };
+        let plan = || self.plan_restore(request, id);
         let planned = plan()?;
+        let state = self.state();
         if let Some(source) = state.node(planned.from).filter(|_| planned.id == id) {
             match source.status.state {
                 NodeState::Down | NodeState::Unknown if kind == RestoreKind::Replace => {
@@ -341,6 +352,18 @@ impl ControlApi {
         })
         .await
     }
+}
+
+fn effects(state: &State, moving: &VolumeMove) -> RestoreEffects {
+    let Some(restore) = &moving.restore else { return RestoreEffects::default() };
+    let model = Volumes::new(state);
+    let of_volumes = moving.volumes.iter().flat_map(|name| model.needs(name, moving.from));
+    let mut names = BTreeSet::from_iter(of_volumes.map(|(service, _)| service.spec.name.clone()));
+    let of_paths = scheduler::path_users(state, moving).into_iter();
+    names.extend(of_paths.filter(|task| task.is_runnable()).map(|task| task.service_name.clone()));
+    names.remove(&restore.service_name);
+    let node = volumes::hostname(state, moving.to);
+    RestoreEffects { node, paths: restore.paths.clone(), other_services: names }
 }
 
 /// Whether `backup run` includes a slot: one that its service has, or had before a scale to 0, or
@@ -399,8 +422,8 @@ pub(crate) fn label_problem(state: &State, service: &Service) -> Option<String> 
             "the swarm has no repository yet: run `swarmctl backup setup` first".to_owned(),
         );
     }
-    if saved_mounts(&service.spec.task).next().is_none() {
-        return Some("the service has no local named volume".to_owned());
+    if let Some(problem) = paths::data_problem(&service.spec) {
+        return Some(problem);
     }
     let others =
         state.services().filter(|other| other.id != service.id && other.spec.backup().is_some());
@@ -412,26 +435,20 @@ pub(crate) fn label_problem(state: &State, service: &Service) -> Option<String> 
         .then(|| format!("at most {SLOTS_MAX} tasks of a swarm can have backups"))
 }
 
-/// Names the written mounts that the backups of a service omit, when a write adds to them.
-pub(crate) fn omission_warning(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
-    let known = old.map(omitted_paths).unwrap_or_default();
-    let paths = Some(omitted_paths(new)).filter(|paths| !paths.is_subset(&known))?;
-    Some(format!(
-        "the backups of service {} omit {}: they only have local named volumes",
-        new.name,
-        Vec::from_iter(paths).join(", ")
-    ))
-}
-
-fn omitted_paths(spec: &ServiceSpec) -> BTreeSet<&str> {
-    let omitted = spec.task.container.mounts.iter().filter(|mount| {
-        let is_volume = mount.kind == MountKind::Volume && !mount.volume.driver_config.is_tmpfs();
-        let has_data = !mount.read_only && (is_volume || is_data_bind(mount));
-        has_data
-            && spec.backup().is_some()
-            && !saved_mounts(&spec.task).any(|saved| saved == *mount)
-    });
-    omitted.map(|mount| &*mount.target).collect()
+/// Whether a replicated service has a volume that neither its own backups nor those of another one save.
+fn has_unsaved_volume(state: &State, service: &Service) -> bool {
+    let spec = &service.spec;
+    let model = Volumes::new(state);
+    let is_saved = |name: &String| {
+        let mut users = state.services_with_volume(name).filter(|_| !name.contains("{{"));
+        let mut siblings = model.compose_services_beside(service);
+        users.any(|user| user.spec.backup().is_some())
+            || (siblings.any(|sibling| sibling.spec.backup().is_some())
+                && model.settings_of_stack(service).iter().any(|mount| mount.source == *name))
+    };
+    spec.mode.replicas().is_some()
+        && spec.backup().is_none()
+        && saved_mounts(&spec.task).any(|mount| !is_saved(&mount.source))
 }
 
 /// Fails if a volume would be in two backups, or if a task without a lease could use a volume that
@@ -478,33 +495,4 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use types::container_spec::Mount;
-    use types::service::labels::BACKUP;
-
-    use super::*;
-
-    #[test]
-    fn label_names_the_mounts_that_are_not_saved() {
-        let mounts = [
-            (MountKind::Volume, "db", "/db"),
-            (MountKind::Volume, "", "/cache"),
-            (MountKind::Bind, "/srv/uploads", "/uploads"),
-        ]
-        .map(|(kind, source, target)| Mount {
-            kind,
-            source: source.into(),
-            target: target.into(),
-            ..Mount::default()
-        });
-        let mut old = ServiceSpec::default();
-        Arc::make_mut(&mut old.task).container.mounts = mounts.into();
-        let mut new = old.clone();
-        new.labels.insert(BACKUP.to_owned(), "every=1h".to_owned());
-        assert!(omission_warning(Some(&old), &new).unwrap().contains("omit /cache, /uploads:"));
-        assert_eq!(omission_warning(Some(&new), &new), None);
-    }
 }

@@ -48,7 +48,7 @@ pub mod validate;
 mod volume_move;
 
 pub use api::{ControlApi, OwnImages};
-pub use backup::{BackupSetup, RestoreService, Restoring};
+pub use backup::{BackupSetup, RestoreEffects, RestoreService, Restoring};
 pub use client::{ClientView, IssuedClient, NewClient};
 pub use cluster::{ClusterUpdate, ClusterView, RootRotationView};
 pub use container::{ContainerNode, ContainerTarget};
@@ -74,7 +74,9 @@ pub use service::{
     PlannedMove, RebalancePlan, RunCommand, ServiceChanged, ServiceProgress, ServiceView,
     ServiceWatch, StackProgress, StackWatch, UpdateService, UpdateTo,
 };
-pub use stack::{DeployStack, OutdatedImage, ResolveImages, ReturnData, RollbackGoal, StackMovePlan, StackRules};
+pub use stack::{
+    DeployStack, OutdatedImage, ResolveImages, ReturnData, RollbackGoal, StackMovePlan, StackRules,
+};
 pub use status::{MembershipStatus, RaftMember};
 pub use validate::Invalid;
 pub use volume_move::VolumeMoveView;

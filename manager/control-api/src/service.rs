@@ -125,6 +125,7 @@ impl ControlApi {
             let problem = "only a stack can have the rules compose: use `swarmctl deploy`";
             return Err(Error::Precondition(problem.to_owned()));
         }
+        crate::backup::note_paths(&self.state(), None, spec);
         // `new_service` repeats these checks on a newer state. Here they run on copies, only to
         // report errors before the slow query of the registry and before the feature level rises.
         resolve(&self.state(), &mut spec.clone())?;
@@ -136,7 +137,7 @@ impl ControlApi {
         let image_warning = self.resolve_image(spec, None, image_options).await?;
         let mut warnings = validate::warnings(spec);
         warnings.extend(image_warning);
-        warnings.extend(crate::backup::omission_warning(None, spec));
+        warnings.extend(crate::backup::omission_warnings(None, spec));
         warnings.extend(crate::route::check::plaintext_warning(&self.state(), spec));
         Ok(warnings)
     }
@@ -149,6 +150,7 @@ impl ControlApi {
         mut spec: ServiceSpec,
     ) -> Result<Service, Error> {
         resolve(state, &mut spec)?;
+        crate::backup::note_paths(state, None, &mut spec);
         if state.service_by_name(&spec.name).is_some() {
             return Err(Error::NameTaken { kind: Kind::Service, name: spec.name });
         }

@@ -133,7 +133,10 @@ impl ControlApi {
         let request = MoveRequest { volume, from, to: None };
         // The switch to the target also writes the cluster, so only one of the two succeeds.
         self.change_cluster(|cluster| {
-            if !cluster.volume_moves.iter().any(|moving| moving.volumes.contains(volume)) {
+            let is_moving = cluster.volume_moves.iter().any(|moving| {
+                moving.volumes.iter().chain(moving.replaced_paths()).any(|name| name == volume)
+            });
+            if !is_moving {
                 return Err(Error::Precondition(format!("volume {volume} is not moving")));
             }
             scheduler::cancel_move(&mut cluster.volume_moves, request, self.system.now())

@@ -99,7 +99,8 @@ impl Planner for Orchestrator {
                 let stopping = cluster.volume_moves.iter().filter(|volume_move| {
                     matches!(volume_move.phase, MovePhase::Stopping | MovePhase::Switched)
                 });
-                self.changed_nodes.extend(stopping.map(|volume_move| volume_move.from));
+                // The users of a restored path also stop on the target.
+                self.changed_nodes.extend(stopping.flat_map(|moving| [moving.from, moving.to]));
             }
         }
     }

@@ -25,7 +25,7 @@ use types::volume_view::VolumeState;
 use types::{Cluster, NodeId, Timestamp};
 use volumes::{Volumes, fixed_name, saved_mounts};
 
-use crate::backups::{is_ready, latest_task, stopped_source};
+use crate::backups::{excludes_all, is_ready, latest_task, stopped_source};
 use crate::moves::{RestoreRequest, plan_restore};
 use crate::restore_tests;
 
@@ -91,6 +91,8 @@ impl Planner for BackupWatch {
                     to: None,
                     kind,
                     repeats_migrations: true,
+                    // Nothing can stop the other users of a path on a lost node.
+                    paths: &[],
                 };
                 let id = u128::from_be_bytes(context.ids.bytes()) as u64;
                 // Without a suitable node, the task waits until that changes.
@@ -262,13 +264,15 @@ fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<Back
             // No further attempt could clear it.
             record.result.error.clear();
         }
-        if is_kept || !record.result.volumes.is_empty() {
+        if is_kept || !record.result.volumes.is_empty() || !record.result.paths.is_empty() {
             records.push(record);
         }
     };
     add(Subject::SWARM, SWARM_RECORD.to_owned(), BackupSettings::HOURLY, true);
     for service in state.services() {
-        let Some(settings) = service.spec.backup() else { continue };
+        let Some(settings) = service.spec.backup().filter(|_| !excludes_all(&service.spec)) else {
+            continue;
+        };
         let expected = Volumes::new(state).slots(service);
         let stored = backups.records.iter().map(|record| record.subject);
         let mut all = expected.clone();

@@ -6,18 +6,33 @@ use std::time::Duration;
 use store::State;
 use types::backup::{
     BackupOrder, BackupRecord, BackupView, Backups, Lease, Release, Repository, RestoreKind,
-    Subject,
+    Subject, bound_paths,
 };
-use types::feature_level::{RESTORE_TEST_LEVEL, supports};
+use types::feature_level::{BACKUP_PATHS_LEVEL, RESTORE_TEST_LEVEL, supports};
 use types::node::NodeState;
 use types::service::labels::BACKUP_COMMAND;
 use types::stack::STACK_LABEL;
 use types::volume_view::VolumeState;
-use types::{Node, NodeId, Service, Task, TaskId, TaskState, Timestamp};
+use types::{Node, NodeId, Service, ServiceSpec, Task, TaskId, TaskState, Timestamp};
 use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
 fn saved_volumes(task: &Task) -> BTreeSet<String> {
     saved_mounts(&task.spec).filter_map(|mount| fixed_name(mount, task)).collect()
+}
+
+/// Whether the only data of a service is in absolute paths that its schedule does not save.
+#[must_use]
+pub fn excludes_all(spec: &ServiceSpec) -> bool {
+    spec.savable_paths().next().is_some()
+        && saved_mounts(&spec.task).next().is_none()
+        && spec.saved_paths().is_empty()
+}
+
+/// The paths that a node saves for a slot. A node of an earlier release saves none.
+fn saved_paths(state: &State, subject: Subject, node: NodeId) -> BTreeSet<String> {
+    let can_save = state.node(node).is_some_and(|node| supports(node, BACKUP_PATHS_LEVEL));
+    let service = subject.service.and_then(|id| state.service(id)).filter(|_| can_save);
+    service.map(|service| service.spec.saved_paths()).unwrap_or_default()
 }
 
 /// The latest task of a slot that meets a condition.
@@ -57,6 +72,7 @@ pub(crate) fn has_test_level(state: &State, node: &Node) -> bool {
 pub struct Source {
     pub node: NodeId,
     pub volumes: BTreeSet<String>,
+    paths: BTreeSet<String>,
     task: Option<TaskId>,
     /// A time after the creation of all earlier tasks of the slot, and before that of later ones.
     since: Timestamp,
@@ -66,8 +82,18 @@ fn source(state: &State, record: &BackupRecord) -> Option<Source> {
     let Some(task) = running_task(state, record.subject) else {
         return stopped_source(state, record.subject).filter(|_| !record.expected_since.is_set());
     };
-    let volumes = Some(saved_volumes(task)).filter(|volumes| !volumes.is_empty())?;
-    Some(Source { node: task.node_id?, volumes, task: Some(task.id), since: task.meta.created_at })
+    let node = task.node_id?;
+    let volumes = saved_volumes(task);
+    let mut paths = saved_paths(state, record.subject, node);
+    paths.retain(|path| bound_paths(&task.spec.container).any(|bound| bound == *path));
+    let since = task.meta.created_at;
+    (!volumes.is_empty() || !paths.is_empty()).then_some(Source {
+        node,
+        volumes,
+        paths,
+        task: Some(task.id),
+        since,
+    })
 }
 
 /// The volumes of a slot that its service has given up, once its tasks have ended.
@@ -80,7 +106,10 @@ pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
     }
     let model = Volumes::new(state);
     let mut volumes = saved_volumes(&model.next_task(service, subject.slot));
-    let node = volumes.iter().find_map(|name| model.holder(subject, name))?;
+    let of_paths = || model.path_holder(subject, service.spec.saved_paths().first()?);
+    let node = volumes.iter().find_map(|name| model.holder(subject, name)).or_else(of_paths)?;
+    let mut paths = saved_paths(state, subject, node);
+    paths.retain(|path| model.path_holder(subject, path) == Some(node));
     // A volume that was added to the stopped service does not exist yet.
     let saved = state.backup_record(subject).map(|record| &record.result.volumes);
     volumes.retain(|name| {
@@ -90,11 +119,12 @@ pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
     let is_taken = state.tasks_on_node(node).any(|task| {
         task.service_id == service.id && task.holds_resources() && saved_volumes(task) == volumes
     });
-    let is_present = !volumes.is_empty()
+    let is_present = !(volumes.is_empty() && paths.is_empty())
         && volumes.iter().all(|name| model.state(name, node) == VolumeState::Present);
     (is_present && !is_taken && has_test_level(state, state.node(node)?)).then_some(Source {
         node,
         volumes,
+        paths,
         task: None,
         since: service.meta.updated_at,
     })
@@ -120,13 +150,19 @@ pub fn views(state: &State) -> Vec<BackupView> {
         let volumes =
             latest_task(state, record.subject, |_| true).map(saved_volumes).unwrap_or_default();
         let stopped = stopped_source(state, record.subject).map(|source| source.node);
-        let holder = stopped.or_else(|| model.holder(record.subject, volumes.first()?));
+        let path_holders = Vec::from_iter(
+            spec.saved_paths().iter().filter_map(|path| model.path_holder(record.subject, path)),
+        );
+        let holder = stopped
+            .or_else(|| model.holder(record.subject, volumes.first()?))
+            .or(path_holders.first().copied());
         let ready_holder = holder.and_then(|id| state.node(id)).filter(|node| is_ready(node));
         view.service.clone_from(&spec.name);
         view.node = holder.map(|id| hostname(state, id)).unwrap_or_default();
         view.is_running = (running.is_some() || stopped.is_some()) && ready_holder.is_some();
         let has_data = ready_holder.is_some_and(|node| {
             volumes.iter().all(|name| model.copy(name, node.id).has_local_data())
+                && path_holders.iter().all(|id| state.node(*id).is_some_and(|own| is_ready(own)))
         });
         view.is_lost = holder.is_some() && stopped.is_none() && !view.is_running && !has_data;
         view.lacks_lease = spec.backup().is_some_and(|settings| !settings.failover.is_zero())
@@ -157,7 +193,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
     let record = backups.record(subject)?;
     let service = state.service(subject.service?)?;
     let spec = &service.spec;
-    let Source { mut volumes, task, since, .. } =
+    let Source { mut volumes, paths, task, since, .. } =
         source(state, record).filter(|source| source.node == node)?;
     let model = Volumes::new(state);
     let settings = model.settings_of_stack(service).into_iter().map(|mount| mount.source);
@@ -189,7 +225,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
         may_create: is_first && !has_repository,
         unreadable_at: backups.unreadable_at(subject),
         release: present_release(state, service),
-        paths: BTreeSet::new(),
+        paths,
     })
 }
 

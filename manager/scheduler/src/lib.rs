@@ -41,8 +41,8 @@ pub use backup_watch::BackupWatch;
 pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
-    MoveRequest, RestoreRequest, StackMove, VolumeMover, cancel_move, movable_volumes, move_warning,
-    plan_move, plan_restore, tasks_to_stop, unrestored_volumes,
+    MoveRequest, RestoreRequest, StackMove, VolumeMover, cancel_move, movable_volumes,
+    move_warning, path_users, plan_move, plan_restore, tasks_to_stop, unrestored_volumes,
 };
 pub use neighbors::{Neighbor, Shared, neighbors};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};

@@ -14,6 +14,7 @@
 //! A restore from a backup is a move too: `restores` has its differences, and `applications` those
 //! under Compose's rules. `migrations` brings the restored data up to the present program. `stacks` lets a
 //! whole stack follow its volumes.
+//! `paths` has the absolute paths of a restore.
 //!
 //! A switched or canceled move stays stored until both nodes have finished it and clients have had
 //! time to read the result. A switched move also stays as long as the store has a task that the
@@ -22,11 +23,13 @@
 mod applications;
 mod imports;
 mod migrations;
+mod paths;
 mod phases;
 mod restores;
 mod stacks;
 mod start;
 
+pub use paths::path_users;
 pub use phases::{VolumeMover, cancel_move, tasks_to_stop};
 pub use restores::{RestoreRequest, plan_restore, unrestored_volumes};
 pub use stacks::StackMove;

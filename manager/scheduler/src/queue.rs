@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use types::volume_layout::data_binds;
 use types::{NodeId, ServiceId, Task, TaskId, Timestamp, Version};
-use volumes::{has_volumes, written_binds};
+use volumes::has_volumes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchKey {
@@ -22,7 +23,7 @@ pub(crate) struct BatchKey {
 
 impl BatchKey {
     fn of(task: &Task) -> Self {
-        let has_data = has_volumes(&task.spec) || written_binds(&task.spec).next().is_some();
+        let has_data = has_volumes(&task.spec) || data_binds(&task.spec.container).next().is_some();
         Self {
             service: task.service_id,
             spec_version: task.spec_version,

@@ -288,7 +288,8 @@ impl<'s> Selection<'_, 's> {
         if !members.is_empty() {
             let site = self.site(members.clone(), Bond::Volumes);
             preferences.push(site.with_data.clone());
-            preferences.push(self.wishes.node.filter(|_| occupancy.is_none()).into_iter().collect());
+            preferences
+                .push(self.wishes.node.filter(|_| occupancy.is_none()).into_iter().collect());
             // The members of a set may all use one path, of which only the first has data so far.
             let taken = BTreeSet::from_iter(self.selected.values().copied());
             let attracting = self.by_paths(&members).into_iter().map(|(nodes, _)| nodes);

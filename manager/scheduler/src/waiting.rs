@@ -27,7 +27,11 @@ pub(crate) fn explain(
         return reason + &advice;
     }
     let record = state.backup_record(task.backup_subject());
-    let Some(record) = record.filter(|record| !record.result.volumes.is_empty()) else {
+    let has_data = |record: &&BackupRecord| {
+        !record.result.volumes.is_empty()
+            || (record.has_snapshot() && !record.result.paths.is_empty())
+    };
+    let Some(record) = record.filter(has_data) else {
         return reason + &removal_advice(state, model, task, placement).unwrap_or_default();
     };
     if !may_be_lost(state, model, record, placement) {
@@ -88,7 +92,9 @@ fn may_be_lost(
         node.is_none_or(|node| matches!(node.status.state, NodeState::Down | NodeState::Unknown))
     };
     let saved = record.result.volumes.iter();
+    let paths = record.result.paths.iter();
     is_missing
+        || paths.filter_map(|saved| model.path_holder(record.subject, &saved.path)).any(is_gone)
         || !placement.lost.is_empty()
         || saved.filter_map(|name| model.holder(record.subject, name)).any(is_gone)
 }

@@ -26,6 +26,7 @@ mod owners;
 mod paths;
 mod placement;
 mod reports;
+mod saved_paths;
 mod slots;
 mod stacks;
 mod table;
@@ -53,6 +54,7 @@ pub use obstacle::Obstacle;
 pub use paths::nodes_to_note;
 pub use placement::Placement;
 pub use reports::{Occasion, note_description, reject_without_volumes, with_noted_slots};
+pub use saved_paths::uses_restored_path;
 pub use table::{Effect, Event, TABLE};
 
 /// The volumes of a swarm in one state of the store. Its indexes are built on first use, so one

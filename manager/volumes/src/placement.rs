@@ -51,7 +51,21 @@ impl Volumes<'_> {
     /// The nodes on which a task finds its data. `None` if it can run on any node.
     #[must_use]
     pub fn placement(&self, task: &Task) -> Option<Placement> {
-        self.with_recorded_nodes(task, self.placement_by_volumes(task))
+        let by_data = self.with_recorded_nodes(task, self.placement_by_volumes(task));
+        let mut found =
+            by_data.into_iter().chain(self.saved_path_placement(task)).reduce(Placement::and);
+        for node in self.open_moves().iter().flat_map(|moving| [moving.from, moving.to]) {
+            if let Some(obstacle) = self.path_restore_on(node, task) {
+                let allowed = found.get_or_insert_with(|| Placement {
+                    nodes: self.state.nodes().map(|node| node.id).collect(),
+                    ..Placement::default()
+                });
+                if allowed.nodes.remove(&node) {
+                    allowed.obstacle = Some(obstacle);
+                }
+            }
+        }
+        found
     }
 
     fn placement_by_volumes(&self, task: &Task) -> Option<Placement> {
@@ -114,12 +128,13 @@ impl Volumes<'_> {
         Ok(Some(found))
     }
 
-    /// The reason why a task must not start on a node, which would create an empty volume for it.
+    /// The reason why a task must not start on a node, which would create an empty volume for it,
+    /// or is replacing one of its paths.
     #[must_use]
     pub fn obstacle_on(&self, node: &Node, task: &Task) -> Option<Obstacle> {
-        missing_obstacle(node, task, |name| {
-            Event::Start.effect(self.state(name, node.id)) == Effect::Wait
-        })
+        let is_missing =
+            |name: &String| Event::Start.effect(self.state(name, node.id)) == Effect::Wait;
+        missing_obstacle(node, task, is_missing).or_else(|| self.path_restore_on(node.id, task))
     }
 
     /// The reason to wait if a task of another slot or service still has to release a volume of

@@ -19,7 +19,9 @@ use types::{NodeId, Service, Stack, Task};
 
 use crate::mounts::{fixed_name, future_task, saved_mounts};
 use crate::slots::may_have_written;
-use crate::{Obstacle, Placement, Volumes, asks_to_spread, hostname, runs_on_one_node, written_binds};
+use crate::{
+    Obstacle, Placement, Volumes, asks_to_spread, hostname, runs_on_one_node, written_binds,
+};
 
 impl<'s> Volumes<'s> {
     /// Ignores reserved nodes, so that a deployment can select them again.
@@ -160,7 +162,8 @@ impl<'s> Volumes<'s> {
         });
         new_paths.find_map(|mount| {
             let node = self.state.node(self.recorded_node(task, mount)?)?;
-            all_match(&task.spec.placement.constraints, node).then(|| on_node(mount.source.clone(), node.id))
+            all_match(&task.spec.placement.constraints, node)
+                .then(|| on_node(mount.source.clone(), node.id))
         })
     }
 
@@ -215,6 +218,7 @@ impl<'s> Volumes<'s> {
         let constraints = &task.spec.placement.constraints;
         let (source, id) =
             self.written_path(service, task).or_else(|| self.read_path(service, task))?;
+        let id = self.node_after_restores(task, id);
         let node = self.state.node(id);
         // The labels of a removed node are unknown, so a constraint must select its successor.
         let selects_one_node = || {

@@ -151,6 +151,7 @@ impl From<volume::Error> for Error {
             Cause::InvalidName(_)
             | Cause::NameOutsideStack { .. }
             | Cause::InvalidDriver { .. }
+            | Cause::RefusedPath { .. }
             | Cause::Archive(_) => ErrorKind::Invalid,
             Cause::Unknown(name) => return Self::not_found(NameKind::Volume, &name, message),
             Cause::NoEntry(_) => ErrorKind::NotFound,
@@ -159,7 +160,7 @@ impl From<volume::Error> for Error {
             }
             Cause::ProjectFiles(volume::ProjectFilesError::Invalid(_)) => ErrorKind::Invalid,
             Cause::ProjectFiles(_) | Cause::Docker(_) => ErrorKind::Conflict,
-            Cause::NoSpace { .. } => ErrorKind::NoSpace,
+            Cause::NoSpace { .. } | Cause::NoSpaceForPath { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {
                 ErrorKind::Conflict

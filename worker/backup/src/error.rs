@@ -12,11 +12,13 @@ pub enum Error {
     RepositoryGone(String),
     #[error("the task has ended")]
     TaskEnded,
+    #[error("nothing can be saved: {0}")]
+    OnlyRefusedPaths(String),
     #[error("the command in swarm.backup-command has failed")]
     Command(#[from] CommandError),
     #[error(
-        "the disk has no room for a second copy of the volumes: free some, or save them during a \
-         longer pause with copy=off,pause=5m"
+        "the disk has no room for a second copy of the volumes: free some, save them during a \
+         longer pause with copy=off,pause=5m, or leave out an absolute path with exclude=PATH"
     )]
     NoRoom,
     #[error(

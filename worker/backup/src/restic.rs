@@ -1,7 +1,7 @@
 //! The commands of restic that save and restore volumes. Each runs in a container of its own.
 //!
-//! A snapshot has one directory `/volumes/NAME` for each volume, and tags such as `slot=1` and
-//! `counter=7`. Plain restic thus reads it without this program.
+//! A snapshot has one directory `/volumes/NAME` for each volume, the absolute paths below `/paths`, and
+//! tags such as `slot=1` and `counter=7`. Plain restic thus reads it without this program.
 
 mod container;
 mod drafts;
@@ -26,9 +26,19 @@ use types::backup::{Repository, Snapshot};
 pub(crate) use upkeep::{CHECK_PARTS, Extent};
 
 const VOLUMES_DIR: &str = "/volumes";
+const PATHS_DIR: &str = "/paths";
 
-/// The directories on this machine, by the names of their volumes.
+/// The directories on this machine, by the names of their volumes or by their absolute paths.
 pub type Directories = BTreeMap<String, PathBuf>;
+
+/// The place of a key of [`Directories`] in a snapshot.
+fn location(name: &str) -> String {
+    if name.starts_with('/') {
+        format!("{PATHS_DIR}{name}")
+    } else {
+        format!("{VOLUMES_DIR}/{name}")
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -138,7 +148,7 @@ impl Restic {
                 "--time={}",
                 time.to_string().trim_end_matches('Z').replace('T', " ")
             ));
-            args.extend(directories.keys().map(|name| format!("{VOLUMES_DIR}/{name}")));
+            args.extend(directories.keys().map(|name| location(name)));
         }
         let volumes = saved.map(|(_, directories)| (Access::Read, directories));
         let call = Call { args: args.clone(), volumes, patience };

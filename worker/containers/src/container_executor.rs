@@ -399,6 +399,7 @@ impl Executor for ContainerExecutor {
     }
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
+        self.shared.volumes.restore_paths(&task);
         let local_options = None;
         Arc::new(ContainerController::new(Arc::clone(&self.shared), task, RESOURCES, local_options))
     }

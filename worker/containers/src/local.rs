@@ -40,6 +40,7 @@ impl ContainerExecutor {
             .map(|mount| mount.source.clone())
             .collect();
         shared.volumes.restore(task.id, task.name(), volumes, has_run);
+        shared.volumes.restore_paths(task);
         shared.volumes.mark_local(task.id);
     }
 

@@ -1,4 +1,4 @@
-//! The target node of a restore: reads the volumes from a snapshot.
+//! The target node of a restore: reads the volumes and the absolute paths from a snapshot.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use failure::chain;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
-use types::backup::{Repository, Restore, RestoreKind, Snapshot};
+use types::backup::{Repository, Restore, RestoreKind, SavedPath, Snapshot};
 use types::volume::restored_name;
 use types::volume_move::MoveOrder;
-use volume::Incoming;
+use volume::{Incoming, PathOutcome, StagedPaths};
 
 use super::VolumeMoves;
 use super::target::PROGRESS_PERIOD;
@@ -54,17 +54,11 @@ impl VolumeMoves {
             report.snapshot_time = snapshot.time;
             report.total_bytes = snapshot.size_bytes;
         });
-        let volumes = restore.volumes.clone();
-        let size_bytes = needed_bytes(restic, repository, snapshot, &incoming).await?;
-        let created = on_thread(move || {
-            incoming.create_restored(&volumes, size_bytes).map(|paths| (incoming, paths))
-        });
-        let (incoming, paths) = created.await.map_err(|error| match error {
-            volume::Error::NoSpace { .. } => {
-                format!("{error}: free some, or select another node with --to")
-            }
-            other => chain(&other),
-        })?;
+        let paths = saved_paths(snapshot, restore)?;
+        let store = self.volumes.clone();
+        let outcome = outcome(restore);
+        let staging = on_thread(move || store.stage_paths(id, paths, outcome));
+        let staged_paths = Arc::new(staging.await.map_err(with_advice)?);
 
         let mut report_at = Instant::now() + PROGRESS_PERIOD;
         let mut on_progress = |bytes| {
@@ -73,13 +67,72 @@ impl VolumeMoves {
                 self.volumes.report_move(id, |report| report.copied_bytes = bytes);
             }
         };
+        let source = Source { restic, repository, ranked: &listing.snapshots, snapshot };
+        if !restore.volumes.is_empty() {
+            Box::pin(source.restore_volumes(restore, saved_names, incoming, &mut on_progress))
+                .await?;
+        }
+        Box::pin(source.restore_paths(staged_paths, &mut on_progress)).await
+    }
+}
+
+/// The effect of a restore that has switched.
+pub(super) fn outcome(restore: &Restore) -> PathOutcome {
+    if restore.kind == RestoreKind::Copy { PathOutcome::Copy } else { PathOutcome::Replace }
+}
+
+/// The paths of a restore, with the sizes that they have in the snapshot.
+fn saved_paths(snapshot: &Snapshot, restore: &Restore) -> Result<Vec<SavedPath>, String> {
+    let find = |path: &String| {
+        snapshot.paths.iter().find(|saved| saved.path == *path).cloned().ok_or_else(|| {
+            format!(
+                "snapshot {0} lacks {path}: --snapshot {0} restores the rest",
+                snapshot.short_id()
+            )
+        })
+    };
+    restore.paths.iter().map(find).collect()
+}
+
+fn with_advice(error: volume::Error) -> String {
+    match error {
+        volume::Error::NoSpace { .. } | volume::Error::NoSpaceForPath { .. } => {
+            format!("{error}: free some, or select another node with --to")
+        }
+        other => chain(&other),
+    }
+}
+
+/// The snapshot of a restore, and its repository.
+struct Source<'a> {
+    restic: &'a Restic,
+    repository: &'a Repository,
+    ranked: &'a [Snapshot],
+    snapshot: &'a Snapshot,
+}
+
+impl Source<'_> {
+    async fn restore_volumes(
+        &self,
+        restore: &Restore,
+        saved_names: Vec<String>,
+        incoming: Arc<Incoming>,
+        on_progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), String> {
+        let Self { restic, repository, ranked, snapshot } = *self;
+        let volumes = restore.volumes.clone();
+        let size_bytes = needed_bytes(restic, repository, snapshot, &incoming).await?;
+        let created = on_thread(move || {
+            incoming.create_restored(&volumes, size_bytes).map(|paths| (incoming, paths))
+        });
+        let (incoming, paths) = created.await.map_err(with_advice)?;
         let targets = saved_names.into_iter().zip(paths.clone()).collect();
         let has_ended = CancellationToken::new();
         let restoring = async {
             let _end = has_ended.drop_guard_ref();
             tokio::select! {
-                restored = restic.restore(repository, &snapshot.id, &targets, &mut on_progress) => {
-                    restored.map_err(|error| alternative(&listing.snapshots, snapshot, &error))
+                restored = restic.restore(repository, &snapshot.id, &targets, on_progress) => {
+                    restored.map_err(|error| alternative(ranked, snapshot, &error))
                 }
                 error = until_full(&incoming) => Err(format!("the disk is full: {}", chain(&error))),
             }
@@ -88,9 +141,25 @@ impl VolumeMoves {
         restored?;
         synced.map_err(|error| chain(&error))
     }
+
+    async fn restore_paths(
+        &self,
+        staged: Arc<StagedPaths>,
+        on_progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), String> {
+        let Self { restic, repository, ranked, snapshot } = *self;
+        // The volumes can be on the same disk.
+        let checked = Arc::clone(&staged);
+        on_thread(move || checked.check_space()).await.map_err(with_advice)?;
+        for target in Vec::from_iter(staged.targets()) {
+            let restored = restic.restore_path(repository, &snapshot.id, target, on_progress).await;
+            restored.map_err(|error| alternative(ranked, snapshot, &error))?;
+        }
+        on_thread(move || staged.finish()).await.map_err(with_advice)
+    }
 }
 
-/// The space for the files of a snapshot, without the holes of sparse ones.
+/// The space for the volumes of a snapshot, without the holes of sparse ones.
 async fn needed_bytes(
     restic: &Restic,
     repository: &Repository,
@@ -98,7 +167,8 @@ async fn needed_bytes(
     incoming: &Arc<Incoming>,
 ) -> Result<u64, String> {
     if snapshot.disk_bytes > 0 {
-        return Ok(snapshot.disk_bytes.min(snapshot.size_bytes));
+        let path_bytes = snapshot.paths.iter().map(|path| path.bytes).fold(0, u64::saturating_add);
+        return Ok(snapshot.disk_bytes.saturating_sub(path_bytes).min(snapshot.size_bytes));
     }
     // Earlier releases have not recorded the space that the volumes occupied.
     match check_space(incoming, snapshot.size_bytes).await {

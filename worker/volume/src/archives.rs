@@ -14,6 +14,7 @@ use types::{TaskId, Timestamp};
 
 use crate::Error;
 use crate::owner_record::OwnerRecord;
+use crate::paths::ExportedPath;
 use crate::reservation::{Purpose, Reservation};
 use crate::shadow::Shadow;
 use crate::shadow::cache::CachedShadow;
@@ -29,7 +30,9 @@ const ARCHIVE: &str = "the archive";
 pub struct Export {
     pub(crate) store: VolumeStore,
     pub(crate) volume: Volume,
-    _reservation: Reservation,
+    /// Set if the name of `volume` is an absolute path.
+    pub(crate) exported_path: Option<ExportedPath>,
+    pub(crate) _reservation: Reservation,
 }
 
 /// An import in progress. It reserves the volume's name, so no container uses it until the end.
@@ -58,7 +61,7 @@ impl VolumeStore {
             state.check_not_moving(&volume)?;
         }
         let reservation = Reservation::new(&self.shared, &mut state, name, Purpose::Export)?;
-        Ok(Export { store: self.clone(), volume, _reservation: reservation })
+        Ok(Export { store: self.clone(), volume, exported_path: None, _reservation: reservation })
     }
 
     /// The volumes whose running containers are paused for an export, for `swarmctl doctor`.
@@ -98,8 +101,11 @@ impl Export {
         let name = &self.volume.name;
         let mut state = self.store.shared.lock();
         state.reserved.insert(name.clone(), Purpose::PausedExport);
-        let may_write =
-            |user: &User| user.activity != Activity::Idle && user.volumes.contains(name);
+        let may_write = |user: &User| {
+            let binds = |path: &ExportedPath| path.is_written_by(name, user);
+            user.activity != Activity::Idle
+                && (user.volumes.contains(name) || self.exported_path.as_ref().is_some_and(binds))
+        };
         state.users.iter().filter(|(_, user)| may_write(user)).map(|(task, _)| *task).collect()
     }
 
@@ -122,7 +128,7 @@ impl Export {
     /// Like [`Self::shadow`], but continues the copy of an earlier backup. The store cancels
     /// `recall` when it needs the space, and the caller must then drop the shadow. Blocks.
     pub fn cached_shadow(&self, recall: &CancellationToken) -> Result<Option<CachedShadow>, Error> {
-        CachedShadow::borrow(&self.store, &self.volume, recall)
+        CachedShadow::borrow(&self.store, self.name(), self.path(), recall)
     }
 
     /// The space that the volume occupies. Blocks.
@@ -142,10 +148,13 @@ impl Export {
         state.users.get(&task).is_some_and(|user| user.volumes.contains(&self.volume.name))
     }
 
-    /// The directory with the files of the volume.
+    /// The directory with the files of the volume. An absolute path can also be a single file.
     #[must_use]
     pub fn path(&self) -> std::path::PathBuf {
-        self.store.shared.directory.data(&self.volume)
+        match &self.exported_path {
+            Some(path) => path.resolved.clone(),
+            None => self.store.shared.directory.data(&self.volume),
+        }
     }
 
     /// Writes the archive of the volume, or of its finished copy. Blocks.

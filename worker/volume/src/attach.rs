@@ -24,6 +24,7 @@ use types::stack::STACK_LABEL;
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
+use crate::paths::Binds;
 use crate::reservation::Purpose;
 use crate::store::{Activity, Shared, Unmounting, User, VolumeStore, name_for_task};
 use crate::volume::{NewVolume, Volume};
@@ -82,6 +83,7 @@ impl VolumeStore {
         let user = User {
             name,
             volumes: volumes.into_iter().collect(),
+            binds: Binds::default(),
             // If the program has never run, the container is treated as not yet created.
             has_container: has_run == HasRun::Possibly,
             is_local: false,
@@ -97,11 +99,13 @@ impl VolumeStore {
         }
     }
 
-    /// The restored containers with volumes, for which this daemon does not know whether they run.
+    /// The restored containers with volumes or paths, of which this daemon does not know whether they run.
     pub fn unchecked_users(&self) -> Vec<TaskId> {
         let state = self.shared.lock();
-        let is_unchecked =
-            |user: &User| user.activity == Activity::Unchecked && !user.volumes.is_empty();
+        let is_unchecked = |user: &User| {
+            user.activity == Activity::Unchecked
+                && !(user.volumes.is_empty() && user.binds.is_empty())
+        };
         let users = state.users.iter().filter(|(_, user)| is_unchecked(user));
         users.map(|(task, _)| *task).collect()
     }
@@ -157,6 +161,7 @@ impl VolumeStore {
         let user = User {
             name: name.to_owned(),
             volumes,
+            binds: state.users.get(&task).map(|user| user.binds.clone()).unwrap_or_default(),
             has_container: false,
             is_local: state.users.get(&task).is_some_and(|user| user.is_local),
             activity: Activity::Active,

@@ -76,6 +76,10 @@ impl Directory {
         }
     }
 
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
     fn task_dir(&self, task: TaskId) -> PathBuf {
         self.root.join(TASKS).join(task.as_str())
     }

@@ -66,6 +66,13 @@ pub enum Error {
     )]
     NoSpace { needed_mib: u64, free_mib: u64 },
     #[error(
+        "{path} needs {needed_mib} MiB with a reserve, but its disk has only {free_mib} MiB free"
+    )]
+    NoSpaceForPath { path: String, needed_mib: u64, free_mib: u64 },
+    /// An absolute path cannot be saved or restored. The reason is a clause.
+    #[error("cannot use {path}: {reason}")]
+    RefusedPath { path: String, reason: String },
+    #[error(
         "the copy of volume {0} differs from the original: does a program of the node write to it?"
     )]
     Differs(String),

@@ -10,6 +10,7 @@ pub(crate) mod cache;
 pub(crate) mod space;
 
 use std::io::{self, BufReader, BufWriter, Write};
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -83,8 +84,9 @@ impl Shadow {
 /// Both ends of the transfer from a volume to its shadow. A pass fails when `stop` is canceled.
 pub(crate) struct Mirror {
     source: PathBuf,
-    /// The directory of the copy.
+    /// The directory of the copy, or the copy of a single file.
     path: PathBuf,
+    is_file: bool,
     has_clones: bool,
     sender: Sender,
     receiver: Receiver,
@@ -96,17 +98,34 @@ impl Mirror {
         source: PathBuf,
         (path, replaced_dirs): (PathBuf, PathBuf),
     ) -> Result<Self, Error> {
+        let is_file = source.is_file();
         let clones = Clones::open(&source, &replaced_dirs).map_err(failed_to("copy", &source))?;
         let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
         let receiver =
             Receiver::new(&path, &replaced_dirs, &format!("the copy of volume {volume}"))?;
         Ok(Self {
             source,
-            path,
+            path: if is_file { path.join("file") } else { path },
+            is_file,
             has_clones: clones.is_some(),
             sender: sender.with_clones(clones.clone()),
             receiver: receiver.with_clones(clones),
         })
+    }
+
+    /// Whether this is still the copy of a path, which can change its type or its link.
+    fn copies(&self, source: &Path) -> bool {
+        self.source == source && self.is_file == source.is_file()
+    }
+
+    /// A single file is only copied in the last pass, which would otherwise read all of it anyway.
+    fn copy_file(&self) -> io::Result<()> {
+        let metadata = self.source.metadata()?;
+        std::fs::copy(&self.source, &self.path)?;
+        chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
+        // A change of the owner clears the bits setuid and setgid.
+        std::fs::set_permissions(&self.path, metadata.permissions())?;
+        std::fs::File::open(&self.path)?.set_modified(metadata.modified()?)
     }
 
     /// The space that a copy of such files does not share with them.
@@ -115,6 +134,9 @@ impl Mirror {
     }
 
     pub(crate) fn catch_up(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+        if self.is_file {
+            return Ok(());
+        }
         let quick_pass = if self.has_clones { QUICK_CLONING_PASS } else { QUICK_PASS };
         let mut previous_time = Duration::MAX;
         for _ in 0..PASSES_MAX {
@@ -131,6 +153,9 @@ impl Mirror {
     }
 
     pub(crate) fn finish(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+        if self.is_file {
+            return Ok(self.copy_file().map_err(failed_to("copy", &self.source))?);
+        }
         self.pass(None, stop)?;
         Ok(self.receiver.finish()?)
     }

@@ -24,6 +24,7 @@ use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
 use crate::collector::Collector;
 use crate::directory::{self, Directory};
+use crate::paths::Binds;
 use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::Purpose;
 use crate::room::Room;
@@ -97,6 +98,7 @@ pub(crate) struct Unmounting {
 pub(crate) struct User {
     pub(crate) name: String,
     pub(crate) volumes: BTreeSet<String>,
+    pub(crate) binds: Binds,
     /// Whether its container was created, so that its program may have used the volumes.
     pub(crate) has_container: bool,
     /// Whether it is a container without a service.

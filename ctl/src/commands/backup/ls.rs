@@ -183,13 +183,15 @@ fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
         (false, true) => "other line",
         (false, false) => "",
     };
+    let paths = snapshot.paths.iter().map(|saved| saved.path.clone());
+    let data = Vec::from_iter(snapshot.volumes.iter().cloned().chain(paths));
     let cells = [
         snapshot.short_id().to_owned(),
         snapshot.slot.to_string(),
         whole_seconds.to_string(),
         human::ago(now, snapshot.time),
         human::size(snapshot.size_bytes),
-        Vec::from_iter(snapshot.volumes.clone()).join(", "),
+        data.join(", "),
         if release.is_known() { release.number.to_string() } else { "-".to_owned() },
         note.to_owned(),
     ];

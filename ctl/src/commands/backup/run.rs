@@ -46,6 +46,9 @@ impl Run {
                         "{}: saved as {:.8}{pause}",
                         requested.name, view.record.result.snapshot
                     ))?;
+                    for found in &view.record.result.paths {
+                        output::note(super::paths::describe(&requested.name, found));
+                    }
                 }
                 Err(error) => errors.push(error.about(&requested.name)),
             }

@@ -147,7 +147,9 @@ impl Create {
         local_ports::warn_if_occupied(&connection, &service).await;
         route::print_states(&connection, std::slice::from_ref(&service.spec)).await;
         output::line(service.id)?;
-        wait_flags.wait(&connection, &service, Operation::Update).await
+        wait_flags.wait(&connection, &service, Operation::Update).await?;
+        wait_flags.print_saved_paths(&connection, &service, None).await;
+        Ok(())
     }
 
     fn into_spec(self, getenv: impl Fn(&str) -> Option<String>) -> Result<ServiceSpec, Error> {

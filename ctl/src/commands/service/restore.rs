@@ -13,11 +13,12 @@ use ctl_client::error::Error;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use ctl_local::volume::mv;
-use proto::control::{ListTasksRequest, RestoreServiceRequest};
+use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
 use proto::convert::MoveView;
 use tokio::time::Instant;
 use types::backup::BackupView;
-use types::volume::old_copy_name;
+use types::stack::STACK_LABEL;
+use types::volume::{old_copy_name, restored_name};
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{TaskState, Timestamp};
 
@@ -27,24 +28,28 @@ use crate::commands::backup::ls;
 const START_WAIT_MAX: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Restore the volumes of a service from its backup
+/// Restore the volumes and paths of a service from its backup
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl service restore db
   swarmctl service restore --snapshot 1a2b3c4d db
   swarmctl service restore --copy db          For a drill, or to take single files
   swarmctl service restore --from-service old_db --rename-volume old_data=data db
+  swarmctl service restore --stack blog       Every service of a stack
   swarmctl service restore --lost             Every task whose data is gone
 
 A running task only stops when the restored volumes are complete and verified. The replaced ones
 stay as NAME.moved-ID until you remove or prune them. To cancel a restore, use
 `swarmctl volume move --cancel VOLUME`.
 
+The restore of an absolute path always asks, and stops every service that uses the path. The
+replaced files stay as PATH.moved-ID until you remove them.
+
 The program stays, so the migrations that it has needed since the snapshot run again. To undo a
 release with its migration, use `swarmctl rollback --data`.")]
 pub(crate) struct Restore {
     /// Service name or ID
-    #[arg(required_unless_present = "lost")]
+    #[arg(required_unless_present_any = ["lost", "stack"])]
     service: Option<String>,
     /// ID of a snapshot, as `backup ls SERVICE` shows it [default: the newest]
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -67,10 +72,17 @@ pub(crate) struct Restore {
     /// Restore every task with a backup whose data is on no ready node
     #[arg(long, conflicts_with_all = ["service", "snapshot", "slot", "copy", "from_service", "rename_volume"])]
     lost: bool,
+    /// Restore every service of a stack that has a backup; with --lost, only the lost ones
+    #[arg(long, value_name = "STACK", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with_all = ["service", "snapshot", "slot", "from_service", "rename_volume"])]
+    stack: Option<String>,
+    /// Leave the absolute paths as they are
+    #[arg(long)]
+    no_paths: bool,
     /// Do not run the migrations of the stack again that have run since the snapshot
     #[arg(long, conflicts_with = "copy")]
     no_migrations: bool,
-    /// Do not ask: replace the data of a running task, and take absent nodes for switched off
+    /// Do not ask: replace paths and the data of a running task, and take absent nodes for switched off
     #[arg(short, long)]
     yes: bool,
 }
@@ -78,15 +90,11 @@ pub(crate) struct Restore {
 impl Restore {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let mut slots =
-            Vec::from_iter(self.service.clone().map(|key| (key, self.slot.unwrap_or(0))));
-        if self.lost {
-            slots.extend(lost_slots(&connection).await?);
-            if slots.is_empty() {
-                return Ok(output::line(
-                    "No service with a backup has lost its data. A lost node is still Ready for some seconds.",
-                )?);
-            }
+        let slots = self.slots(&connection).await?;
+        if slots.is_empty() {
+            return Ok(output::line(
+                "No service with a backup has lost its data. A lost node is still Ready for some seconds.",
+            )?);
         }
         let mut switched_off = BTreeSet::new();
         let mut restored = vec![];
@@ -108,7 +116,13 @@ impl Restore {
                 repeats_migrations: !self.copy && !self.no_migrations,
                 ..RestoreServiceRequest::default()
             };
-            let changes = Box::pin(self.choose_snapshot(&connection, &mut request)).await?;
+            let changes = match Box::pin(self.choose_snapshot(&connection, &mut request)).await {
+                Err(error @ Error::Refused(_)) => {
+                    errors.push(error);
+                    continue;
+                }
+                chosen => chosen?,
+            };
             match self.restore(&connection, request, &mut switched_off).await {
                 Ok(volume_move) => {
                     restored.push(volume_move);
@@ -128,6 +142,37 @@ impl Restore {
             }
         }
         Error::join(errors)
+    }
+
+    /// The services and slots to restore. The slot 0 stands for the only one.
+    async fn slots(&self, connection: &Connection) -> Result<Vec<(String, u64)>, Error> {
+        if let Some(key) = &self.service {
+            return Ok(vec![(key.clone(), self.slot.unwrap_or(0))]);
+        }
+        let Some(stack) = &self.stack else { return lost_slots(connection).await };
+        let mut slots = vec![];
+        for view in ls::list(connection).await?.backups {
+            // The slots that a service has given up are not restored.
+            let is_present = view.record.expected_since.is_set() || view.record.subject.slot == 1;
+            if view.service.is_empty() || !(is_present || view.is_lost) {
+                continue;
+            }
+            let request = GetServiceRequest { key: view.service.clone() };
+            let service = connection.control().get_service(request).await?.into_view()?.service;
+            if service.spec.labels.get(STACK_LABEL) == Some(stack) {
+                slots.push((view.service, view.record.subject.slot));
+            }
+        }
+        if slots.is_empty() {
+            return Err(Error::Failed(format!(
+                "no service of a stack {stack:?} has a backup: see `swarmctl backup ls`"
+            )));
+        }
+        if self.lost {
+            let lost = lost_slots(connection).await?;
+            slots.retain(|slot| lost.contains(slot));
+        }
+        Ok(slots)
     }
 
     /// `switched_off` has the nodes for which the user has already confirmed that.
@@ -164,8 +209,9 @@ impl Restore {
         output::warnings(&response.warnings);
         if !response.other_services.is_empty() {
             let names = response.other_services.join(", ");
+            let data = if response.paths.is_empty() { "volumes" } else { "data" };
             output::note(format!(
-                "the restore also stops and restarts {names}, on the same volumes"
+                "the restore also stops and restarts {names}, on the same {data}"
             ));
         }
         let view = tokio::select! {
@@ -209,6 +255,17 @@ impl Restore {
                 ));
             }
             output::line(volume)?;
+        }
+        for path in volume_move.restore.iter().flat_map(|restore| &restore.paths) {
+            if self.copy {
+                output::line(restored_name(path, volume_move.id))?;
+            } else {
+                let old = old_copy_name(path, volume_move.id);
+                output::note(format!(
+                    "if node {target} had files at {path}, it keeps them as {old}"
+                ));
+                output::line(path)?;
+            }
         }
         if volume_move.pending.contains(&volume_move.to) {
             return Err(Error::Failed(format!(

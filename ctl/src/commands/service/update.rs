@@ -200,7 +200,9 @@ impl Update {
             update_spec::write(&connection, &self.service, &update, self.image_flags).await?;
         self.objections.apply(&connection, [service.id.as_str()]).await?;
         output::line(&self.service)?;
-        self.wait.wait(&connection, &service, operation).await
+        self.wait.wait(&connection, &service, operation).await?;
+        self.wait.print_saved_paths(&connection, &service, service.previous_spec.as_ref()).await;
+        Ok(())
     }
 
     /// Replaces network names by IDs, as in stored specs. `host` and other predefined ones stay.

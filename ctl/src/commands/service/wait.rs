@@ -17,10 +17,11 @@ use ctl_client::output::human::go_duration;
 use types::deployment::progress::{Progress, Slot, SlotStage};
 use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::update::UpdateState;
-use types::{Service, TaskId};
+use types::{Service, ServiceSpec, TaskId};
 
 use super::progress::{Report, Watch};
 use super::{image_copies, last_output};
+use crate::commands::backup::paths::print_new;
 
 const SLOTS_SHOWN_MAX: usize = 20;
 /// Maximum number of reasons below the first line of a summary.
@@ -70,6 +71,19 @@ impl WaitFlags {
     /// Waits without progress output, and without a limit.
     pub(crate) fn silent() -> Self {
         Self { detach: false, quiet: true, timeout: WaitTimeout::default() }
+    }
+
+    /// Prints the paths that a command has added to the backups of a service, after it has waited.
+    pub(super) async fn print_saved_paths(
+        self,
+        connection: &Connection,
+        service: &Service,
+        before: Option<&ServiceSpec>,
+    ) {
+        if !self.detach {
+            let before = before.map(std::slice::from_ref).unwrap_or_default();
+            print_new(connection, std::slice::from_ref(&service.spec), before).await;
+        }
     }
 
     /// Waits until all tasks run the current spec and stay stable for the monitor period. If no

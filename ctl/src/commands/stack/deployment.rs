@@ -40,8 +40,8 @@ use super::saving::{SaveData, Saving};
 use super::stored::{Choice, Stored};
 use super::transfer::{FileVerdict, IfChanged, Transfer, specs};
 use super::{commit, off_thread, report, survey};
-use crate::commands::route;
 use crate::commands::service::Operation;
+use crate::commands::{backup, route};
 
 /// The risks that need the consent of the user. The others are warnings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -136,7 +136,8 @@ impl<'f> Deployment<'f> {
                 Box::pin(Predecessors::find(host, &connection, &project, &deployed)).await?;
         }
         if let Some(survey) = survey.as_mut().filter(|_| rules == Rules::Compose && !is_deployer) {
-            *survey = Box::pin(survey::of_new_paths(&connection, &project.stack(), &deployed)).await?;
+            *survey =
+                Box::pin(survey::of_new_paths(&connection, &project.stack(), &deployed)).await?;
             survey.docker_nodes.extend(&predecessors.docker_nodes);
         }
         Ok(Self {
@@ -355,6 +356,9 @@ impl<'f> Deployment<'f> {
         let known = &self.unchanged;
         Box::pin(flags.wait_knowing(&self.connection, name, changes, Operation::Update, known))
             .await?;
+        if !flags.is_detached() {
+            backup::paths::print_new(&self.connection, &self.spec.services, &self.deployed).await;
+        }
         let lacks_certificate =
             |status| route::lacks_certificate(status, &self.spec.services, Timestamp::now());
         if known.fresh().is_some_and(|known| !known.routes.routes.iter().any(lacks_certificate)) {

@@ -38,6 +38,10 @@ impl WaitFlags {
         Self { detach: DetachFlags::waiting(timeout), quiet }
     }
 
+    pub(super) fn is_detached(self) -> bool {
+        !self.detach.waits()
+    }
+
     /// Waits until all tasks run, unless the user wants to return immediately.
     pub(super) async fn wait(
         self,

@@ -119,7 +119,11 @@ fn accepted(state: &State, node: NodeId, report: &SlotResult) -> Option<(Subject
             || saved_mounts(spec).any(|mount| can_name(&mount.source, name))
     });
     let volumes = mounted.take(spec.container.mounts.len() + settings.len()).cloned().collect();
-    Some((subject, BackupResult { node: Some(node), volumes, ..report.result.clone() }))
+    let mut saved = service.spec.saved_paths();
+    let mut paths = report.result.paths.clone();
+    paths.retain(|found| saved.remove(&found.path));
+    paths.iter_mut().flat_map(|found| &mut found.refusal).for_each(shorten);
+    Some((subject, BackupResult { node: Some(node), volumes, paths, ..report.result.clone() }))
 }
 
 pub(super) fn store_result(
@@ -145,6 +149,7 @@ pub(super) fn store_result(
         record.is_late &= record.late_at().is_some_and(|late_at| late_at <= now);
     } else {
         stored.error = new.error;
+        stored.paths = new.paths;
         stored.served_requests = new.served_requests;
         stored.pruned_at = stored.pruned_at.max(new.pruned_at);
     }

@@ -35,7 +35,8 @@ pub(crate) fn routes_problem(
     if spec.mode.is_job() {
         return Some("a job cannot have routes".to_owned());
     }
-    let is_isolated = spec.task.networks.iter().any(|network| network.target == NetworkTarget::None);
+    let is_isolated =
+        spec.task.networks.iter().any(|network| network.target == NetworkTarget::None);
     if is_isolated && spec.task.sidecar().is_none() {
         return Some("proxies cannot reach tasks on network none".to_owned());
     }

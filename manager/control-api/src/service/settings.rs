@@ -4,8 +4,10 @@
 
 use store::State;
 use types::autoscale::Autoscale;
+use types::backup::PathOptions;
 use types::feature_level::{
-    BACKUP_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL, SHARED_NETWORK_LEVEL, supports,
+    BACKUP_LEVEL, BACKUP_PATHS_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL,
+    SHARED_NETWORK_LEVEL, supports,
 };
 use types::network::{NetworkTarget, PublishMode, PublishedPort};
 use types::node::NodeState;
@@ -88,6 +90,9 @@ pub(crate) fn check(
     }
     if gains(|service| service.spec.backup().is_some()) {
         check_nodes(state, BACKUP_LEVEL)?;
+    }
+    if gains(|service| service.spec.path_options() != PathOptions::default()) {
+        check_nodes(state, BACKUP_PATHS_LEVEL)?;
     }
     Ok(())
 }
@@ -201,7 +206,8 @@ pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
         ROUTE_LEVEL => "routes",
         ROUTE_OPTIONS_LEVEL => "the new options of routes and certificates",
         BACKUP_LEVEL => "backups",
-        SHARED_NETWORK_LEVEL => "routes to the network of a node or a sidecar",
+        // `BACKUP_PATHS_LEVEL` is the same level.
+        SHARED_NETWORK_LEVEL => "the new options of backups, and routes to a shared network",
         _ => "update steps and autoscaling",
     };
     match nodes.find(|node| !supports(node, level)) {

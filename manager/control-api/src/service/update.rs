@@ -137,7 +137,7 @@ impl ControlApi {
         let mut warnings = validate::warnings(&changed.spec);
         warnings.extend(image_warning.into_iter().chain(volume_warning));
         warnings.extend(trial_warning(stored, &changed));
-        warnings.extend(crate::backup::omission_warning(Some(&stored.spec), &changed.spec));
+        warnings.extend(crate::backup::omission_warnings(Some(&stored.spec), &changed.spec));
         warnings.extend(files_warning(&state, &stored.spec, &changed.spec));
         if stored.job_status != changed.job_status || migration::removes_tasks(stored, &changed) {
             warnings.extend(migration::interruptions(&state, [stored]));
@@ -187,6 +187,7 @@ impl ControlApi {
     ) -> Result<Service, Error> {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
+        crate::backup::note_paths(state, Some(&stored.spec), &mut spec);
         let changed =
             write(&with_proven_spec_marked(state, stored, &spec, self.system.now()), spec);
         settings::check(state, Some(stored), &changed)?;

@@ -134,7 +134,8 @@ fn deploy_service(
     let known = old.map(validate::warnings).unwrap_or_default();
     let added = validate::warnings(&spec).into_iter().filter(|warning| !known.contains(warning));
     draft.changes.warnings.extend(added);
-    draft.changes.warnings.extend(crate::backup::omission_warning(old, &spec));
+    crate::backup::note_paths(&draft.state, old, &mut spec);
+    draft.changes.warnings.extend(crate::backup::omission_warnings(old, &spec));
     draft.changes.warnings.extend(crate::route::check::plaintext_warning(&draft.state, &spec));
     let Some(stored) = stored else {
         let mut service = draft.api.new_service(&draft.state, spec)?;

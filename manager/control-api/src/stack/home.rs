@@ -180,9 +180,8 @@ pub(super) fn describe(draft: &mut Draft<'_>, wishes: &Wishes<'_>, sites: &Sites
         }
     }
     if !is_confined {
-        let is_one_directory = |path: &str| {
-            wishes.survey.is_everywhere(path) && !wishes.survey.has_copies(path)
-        };
+        let is_one_directory =
+            |path: &str| wishes.survey.is_everywhere(path) && !wishes.survey.has_copies(path);
         let mut neighbors = sites.neighbors.clone();
         neighbors.retain(|neighbor| match &neighbor.shared {
             Shared::Path { path, .. } => !is_one_directory(path),
@@ -306,7 +305,8 @@ impl PathCheck<'_> {
     fn candidates(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let constraints = &self.service.spec.task.placement.constraints;
         let known = nodes.iter().filter_map(|id| self.state.node(*id));
-        let allowed = known.filter(|node| self.wishes.node.is_none() && all_match(constraints, node));
+        let allowed =
+            known.filter(|node| self.wishes.node.is_none() && all_match(constraints, node));
         allowed.map(|node| node.id).collect()
     }
 

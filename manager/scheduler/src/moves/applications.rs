@@ -66,8 +66,11 @@ impl<'s> Application<'s> {
         });
         let Some(&first) = nodes.first() else { return Ok(requested) };
         // A restore in place splits nothing.
-        let is_in_place =
-            |id| source == Some(id) && names.iter().all(|name| self.is_available(name));
+        let is_in_place = |id| {
+            source == Some(id)
+                && self.state.node(id).is_some_and(|node| is_ready(node))
+                && names.iter().all(|name| self.is_available(name))
+        };
         match requested.or(source) {
             Some(id) if nodes.contains(&id) || is_in_place(id) => Ok(Some(id)),
             _ if requested.is_none() => Ok(Some(first)),
@@ -106,7 +109,7 @@ impl<'s> Application<'s> {
         volumes.collect()
     }
 
-    fn is_available(&self, name: &str) -> bool {
+    pub(super) fn is_available(&self, name: &str) -> bool {
         self.model.copies(name).iter().any(|copy| {
             copy.has_local_data() && self.state.node(copy.node).is_some_and(|node| is_ready(node))
         })

@@ -18,7 +18,7 @@ use volumes::{
 use super::imports::import_move;
 use super::stacks::StackMove;
 use super::start::{Bundle, MoveRequest};
-use super::{migrations, restores};
+use super::{migrations, paths, restores};
 use crate::stops::awaits_migration;
 
 /// Time for which clients can read the result of a move.
@@ -81,9 +81,9 @@ impl Planner for VolumeMover {
             let expires_at = moving.changed_at.plus(RESULT_KEPT);
             let is_followed = moving.phase == MovePhase::Switched
                 && (moving.tasks.iter().any(|task| state.task(*task).is_some())
-                    || moving.volumes.iter().any(|name| followed.contains(name)));
+                    || names_of(moving).any(|name| followed.contains(name)));
             if is_followed {
-                followed.extend(&moving.volumes);
+                followed.extend(names_of(moving));
             } else if moving.pending.is_empty() && moving.phase.is_decided() {
                 if expires_at <= now {
                     has_changed = true;
@@ -116,10 +116,12 @@ impl Planner for VolumeMover {
             };
             for moving in &switched {
                 note_switch(&mut cluster, moving);
+                paths::follow_switch(state, moving, &mut records);
             }
             let runs = due.into_iter().filter_map(|name| migrations::queue(state, name, now));
             let stacks = records.into_iter().map(|record| Action::Update(record.into()));
-            plan.transactions.push(runs.chain(stacks).chain([Action::Update(cluster.into())]).collect());
+            plan.transactions
+                .push(runs.chain(stacks).chain([Action::Update(cluster.into())]).collect());
         }
         self.note_slots(state, &mut plan);
         plan
@@ -171,6 +173,11 @@ impl VolumeMover {
     }
 }
 
+/// The volumes of a move, and the absolute paths that it replaces.
+fn names_of(moving: &VolumeMove) -> impl Iterator<Item = &String> {
+    moving.volumes.iter().chain(moving.replaced_paths())
+}
+
 /// The next state of a move, or `None` if nothing changes.
 fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeMove> {
     if moving.phase.is_decided() && moving.pending.is_empty() {
@@ -215,7 +222,7 @@ pub fn cancel_move(
     let volume = request.volume;
     let mut matching = moves.iter_mut().filter(|moving| {
         !moving.phase.is_decided()
-            && moving.volumes.contains(volume)
+            && names_of(moving).any(|name| name == volume)
             && request.from.is_none_or(|from| from == moving.from)
     });
     match (matching.next(), matching.next()) {

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use store::State;
-use types::backup::{Origin, Restore, RestoreKind, RestoredVolume, Subject};
+use types::backup::{Origin, Restore, RestoreKind, RestoredVolume, Subject, overlap};
 use types::feature_level::{BACKUP_LEVEL, RESTORE_ORIGIN_LEVEL, supports};
 use types::node::{Availability, NodeState};
 use types::stack::volumes::Derived;
@@ -23,9 +23,10 @@ use volumes::{Bond, Volumes, fixed_name, hostname, saved_mounts};
 
 use super::applications::Application;
 use super::migrations;
+use super::paths::{self, Paths, node_of_neighbors, path_users};
 use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
 use super::start::{Bundle, best_target, check_room};
-use crate::backups::latest_task;
+use crate::backups::{is_ready, latest_task};
 
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreRequest<'a> {
@@ -39,6 +40,8 @@ pub struct RestoreRequest<'a> {
     pub kind: RestoreKind,
     /// See [`Restore::repeats_migrations`].
     pub repeats_migrations: bool,
+    /// The absolute paths that are restored too.
+    pub paths: &'a [String],
 }
 
 /// Returns a new move with this ID, or the stored one that already does what is requested.
@@ -51,44 +54,42 @@ pub fn plan_restore(
     id: u64,
     now: Timestamp,
 ) -> Result<VolumeMove, String> {
-    let RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations } = *request;
+    let RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations, paths } =
+        *request;
     let service =
         subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
     let application = Application::new(state, service, kind);
+    let mut paths = Paths::select(state, service, subject, (paths, kind))?;
     let mut volumes = volumes_of_slot(state, service, subject)?;
     application.omit_restored(&mut volumes);
-    let first_mounted = volumes[0].name.clone();
+    let first_mounted = volumes.first().map(|volume| volume.name.clone());
     let omitted = origin.map(|origin| select_saved(&mut volumes, origin, kind)).transpose()?;
+    let holder = |name: &String| Volumes::new(state).holder(subject, name);
+    let of_volumes = volumes.first().and_then(|volume| holder(&volume.name));
+    let mut source = of_volumes.or_else(|| holder(first_mounted.as_ref()?)).or(paths.source);
+    // The backup of another service can have brought back either the volumes or the paths.
+    if paths.are_lost && source != paths.source {
+        volumes.retain(|volume| !application.is_available(&volume.name));
+        source = paths.source;
+    } else if kind != RestoreKind::Copy && paths.source.is_some_and(|node| Some(node) != source) {
+        paths.names.clear();
+    }
+    if volumes.is_empty() && paths.names.is_empty() {
+        return Err(nothing_to_restore(first_mounted, origin));
+    }
     let mut names: BTreeSet<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
-    let holder = |name: &str| Volumes::new(state).holder(subject, name);
-    let source = holder(&volumes[0].name).or_else(|| holder(&first_mounted));
     if kind == RestoreKind::Copy {
         names = names.iter().map(|name| restored_name(name, id)).collect();
     }
-    // Other slots can have volumes with the same names on their own nodes.
-    let unfinished = state.volume_moves().iter().find(|moving| {
-        let concerns_source = [Some(moving.from), Some(moving.to)].contains(&source);
-        let concerns_slot = moving.restore.as_ref().is_some_and(|other| other.subject == subject);
-        let is_awaited = moving.phase != MovePhase::Canceled && moving.pending.contains(&moving.to);
-        is_awaited && (concerns_source || concerns_slot) && !moving.volumes.is_disjoint(&names)
-    });
-    if let Some(moving) = unfinished {
-        let is_same = moving.restore.as_ref().is_some_and(|other| {
-            other.snapshot == snapshot && other.subject.service == subject.service
-        });
-        if is_same && to.is_none_or(|to| to == moving.to) {
-            return Ok(moving.clone());
-        }
-        // The loss of the target after a switch must not prevent the next restore.
-        let is_target_ready =
-            state.node(moving.to).is_some_and(|node| node.status.state == NodeState::Ready);
-        if !moving.phase.is_decided() || is_target_ready {
-            return Err(format!("a move or a restore of volume {} has not ended", volumes[0].name));
-        }
+    if let Some(moving) = same_restore(state, request, source, &names, &paths.names)? {
+        return Ok(moving.clone());
     }
     check_room(state)?;
     let required = application.required_node(&names, source, to)?;
-    let target = select_target(state, service, &names, source, required)?;
+    let is_lost = |id: &NodeId| state.node(*id).is_none_or(|node| !is_ready(node));
+    let neighbors = source.filter(is_lost).and_then(|id| node_of_neighbors(state, service, id));
+    let select = |requested| select_target(state, service, &names, source, requested);
+    let target = select(required.or(neighbors)).or_else(|_| select(required))?;
     // In a failover, no lease has stopped the other services of these settings.
     if snapshot.is_empty() && kind != RestoreKind::Failover {
         let settings = application.lost_settings(subject, source, target).into_iter();
@@ -97,7 +98,7 @@ pub fn plan_restore(
     check_not_separated(state, subject, &omitted.unwrap_or_default(), target)?;
     let service_name = service.spec.name.clone();
     let origin = stored_origin(state, origin, &service_name, target)?;
-    Ok(VolumeMove {
+    let moving = VolumeMove {
         id,
         volumes: names,
         from: source.filter(|_| kind != RestoreKind::Copy).unwrap_or(target),
@@ -116,9 +117,57 @@ pub fn plan_restore(
             origin,
             repeats_migrations,
             migrations: vec![],
-            paths: BTreeSet::new(),
+            paths: paths.names,
         }),
-    })
+    };
+    paths::check(state, &moving).map(|()| moving)
+}
+
+/// The unfinished restore that does what is requested. Fails if another one has the same data.
+fn same_restore<'s>(
+    state: &'s State,
+    request: &RestoreRequest<'_>,
+    source: Option<NodeId>,
+    volumes: &BTreeSet<String>,
+    paths: &BTreeSet<String>,
+) -> Result<Option<&'s VolumeMove>, String> {
+    let RestoreRequest { subject, snapshot, to, kind, .. } = *request;
+    // Other slots can have volumes with the same names on their own nodes.
+    let unfinished = state.volume_moves().iter().find_map(|moving| {
+        let concerns_source = [Some(moving.from), Some(moving.to)].contains(&source);
+        let concerns_slot = moving.restore.as_ref().is_some_and(|other| other.subject == subject);
+        let is_awaited = moving.phase != MovePhase::Canceled && moving.pending.contains(&moving.to);
+        let volume = moving.volumes.intersection(volumes).next();
+        let path = moving
+            .replaced_paths()
+            .find(|other| kind != RestoreKind::Copy && paths.iter().any(|own| overlap(own, other)));
+        let shared = volume.map(|name| format!("volume {name}")).or(path.cloned())?;
+        (is_awaited && (concerns_source || concerns_slot)).then_some((moving, shared))
+    });
+    let Some((moving, shared)) = unfinished else { return Ok(None) };
+    let is_same = moving.restore.as_ref().is_some_and(|other| {
+        other.snapshot == snapshot
+            && other.subject.service == subject.service
+            && other.paths == *paths
+    });
+    if is_same && to.is_none_or(|to| to == moving.to) {
+        return Ok(Some(moving));
+    }
+    // The loss of the target after a switch must not prevent the next restore.
+    if !moving.phase.is_decided() || state.node(moving.to).is_some_and(|node| is_ready(node)) {
+        return Err(format!("a move or a restore of {shared} has not ended"));
+    }
+    Ok(None)
+}
+
+fn nothing_to_restore(mounted: Option<String>, origin: Option<&Origin>) -> String {
+    match mounted.zip(origin) {
+        Some((mounted, origin)) => format!(
+            "it mounts {mounted}, but the snapshot has {}: add --rename-volume SAVED=MOUNTED",
+            Vec::from_iter(origin.volumes.values().cloned()).join(", ")
+        ),
+        None => "it has no local named volume, and no absolute path is selected".to_owned(),
+    }
 }
 
 /// Reduces the volumes of a slot to those in a snapshot, and returns the others that its task needs.
@@ -137,13 +186,6 @@ fn select_saved(
         } else if is_renamed {
             return Err(format!("it has no volume {name}, but {}", mounted.join(", ")));
         }
-    }
-    if volumes.is_empty() {
-        return Err(format!(
-            "it mounts {}, but the snapshot has {}: add --rename-volume SAVED=MOUNTED",
-            mounted.join(", "),
-            Vec::from_iter(origin.volumes.values().cloned()).join(", ")
-        ));
     }
     let is_omitted =
         |name: &String| kind != RestoreKind::Copy && !origin.volumes.contains_key(name);
@@ -201,7 +243,7 @@ pub fn unrestored_volumes(state: &State, moving: &VolumeMove) -> Vec<String> {
     names.filter(|name| !moving.volumes.contains(name)).collect()
 }
 
-/// The volumes that the next task of a slot mounts. There is at least one.
+/// The volumes that the next task of a slot mounts.
 fn volumes_of_slot(
     state: &State,
     service: &Service,
@@ -220,9 +262,6 @@ fn volumes_of_slot(
     }
     volumes.sort_by(|left, right| left.name.cmp(&right.name));
     volumes.dedup_by(|left, right| left.name == right.name);
-    if volumes.is_empty() {
-        return Err(format!("service {name} has no local named volume"));
-    }
     Ok(volumes)
 }
 
@@ -287,6 +326,10 @@ pub(super) fn advance(
     moving
         .tasks
         .extend(tasks.unwrap_or_default().into_iter().chain(tasks_of_slot(state, restore.subject)));
+    let users = path_users(state, moving);
+    moving.tasks.extend(users.iter().map(|task| task.id));
+    let is_path_in_use =
+        users.iter().any(|task| task.node_id == Some(moving.to) && task.holds_resources());
     let mut tasks = moving.tasks.iter().filter_map(|task| state.task(*task));
     // An earlier restore can have left a task of the slot on a lost node, which never reports its end.
     let is_left_behind = |id: NodeId| {
@@ -298,7 +341,7 @@ pub(super) fn advance(
         source.is_none() || (!is_source_ready && restore.kind != RestoreKind::Replace);
     if moving.phase == MovePhase::Copying {
         moving.phase = MovePhase::Stopping;
-    } else if is_source_gone || (is_source_ready && have_ended) {
+    } else if !is_path_in_use && (is_source_gone || (is_source_ready && have_ended)) {
         moving.phase = MovePhase::Switched;
         moving.pending.extend(source.map(|node| node.id));
         let mut reports = target.description.iter().flat_map(|own| &own.volume_moves);
@@ -319,7 +362,11 @@ fn node_of_other_copy(state: &State, moving: &VolumeMove, restore: &Restore) -> 
     let service = state.service_by_name(&restore.service_name)?;
     let subject = Subject { service: Some(service.id), ..restore.subject };
     let task = latest_task(state, subject, |task| task.holds_resources())?;
-    let holder = Volumes::new(state).holder(subject, &restore.volumes.first()?.name);
+    let model = Volumes::new(state);
+    let holder = match restore.volumes.first() {
+        Some(volume) => model.holder(subject, &volume.name),
+        None => model.path_holder(subject, restore.paths.first()?),
+    };
     task.node_id.filter(|node| *node != moving.from && Some(*node) == holder)
 }
 

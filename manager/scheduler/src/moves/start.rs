@@ -297,7 +297,13 @@ impl<'s> Bundle<'s> {
             volumes: volumes.clone(),
         };
         let users = services.iter().copied().map(user).collect();
-        Self { volumes: volumes.clone(), source: None, users, companions: BTreeSet::new(), of_stack: vec![] }
+        Self {
+            volumes: volumes.clone(),
+            source: None,
+            users,
+            companions: BTreeSet::new(),
+            of_stack: vec![],
+        }
     }
 
     pub(super) fn without_volumes(source: NodeId) -> Self {
@@ -338,6 +344,15 @@ impl<'s> Bundle<'s> {
                     "service {} has data in bind mount {source}, which cannot move: copy it, and \
                      use `swarmctl stack move`",
                     member.spec.name
+                ));
+            }
+        }
+        for user in self.users.iter().filter(|_| self.source.is_some()) {
+            if let Some(path) = model.saved_path_outside(user.service, node.id) {
+                return Err(format!(
+                    "service {} has data in bind mount {path}, which cannot move: copy it, and add \
+                     the constraint node.hostname=={name}",
+                    user.service.spec.name
                 ));
             }
         }

@@ -3,6 +3,7 @@
 //! its service; `placed` also that of a node.
 
 mod applications;
+mod paths;
 mod restores;
 
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Scheduled backups with the real restic. The slow tests add a real S3 server.
 
+mod paths;
 mod slow;
 
 use std::process::Command;

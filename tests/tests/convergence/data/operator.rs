@@ -296,6 +296,7 @@ impl Operator {
             to: target,
             kind,
             repeats_migrations: true,
+            paths: &[],
         };
         match self.call(self.api.restore_service(request))? {
             Restoring::Started(id) => self.site.repositories.requested.push(id),

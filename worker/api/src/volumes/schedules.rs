@@ -49,11 +49,12 @@ impl Schedules {
     }
 
     /// The orders of the slots with a running task. A stopped slot has had its last backup.
+    /// A deployment copies no absolute paths, and the newest snapshot of a slot must not lack them.
     pub(super) fn running(&self) -> Vec<(BackupOrder, mpsc::Sender<Upload>)> {
         let all = self.0.lock();
         let open = all.iter().filter(|schedule| !schedule.uploads.is_closed());
         let orders =
             open.filter_map(|schedule| Some(((schedule.order)()?, schedule.uploads.clone())));
-        orders.filter(|(order, _)| order.task.is_some()).collect()
+        orders.filter(|(order, _)| order.task.is_some() && order.paths.is_empty()).collect()
     }
 }

@@ -19,7 +19,7 @@ use runtime::Container;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
-use types::backup::BackupOrder;
+use types::backup::{BackupOrder, Repository, SavedPath, overlap};
 use types::stack::volumes::Derived;
 use types::{System, Timestamp};
 use volume::Export;
@@ -115,14 +115,40 @@ impl Copies {
         Ok(Prepared { copies: self, order, directories, source, saved })
     }
 
+    /// Finds the size of each path of an order, or the reason to leave it out.
+    pub(super) async fn survey(&self, order: &BackupOrder) -> Result<Vec<SavedPath>, Error> {
+        let store = self.containers.executor.volumes().clone();
+        let repository = order.repository.clone();
+        let paths = order.paths.clone();
+        let examine = move |path: String| {
+            let (bytes, refusal) = match store.measure_path(&path) {
+                Ok(_) if has_repository(&path, &repository) => {
+                    (0, Some("it has the repository of the backups".to_owned()))
+                }
+                Ok(bytes) => (bytes, None),
+                Err(volume::Error::RefusedPath { reason, .. }) => (0, Some(reason)),
+                Err(error) => return Err(Error::from(error)),
+            };
+            Ok(SavedPath { path, bytes, refusal })
+        };
+        on_thread(move || paths.into_iter().map(examine).collect()).await
+    }
+
     /// Waits until no move, export or restore uses the volumes. Fails if the order ends meanwhile,
     /// because the volumes may then be those of the next task.
     async fn reserve(&self, order: &BackupOrder) -> Result<Vec<Export>, Error> {
         let executor = &self.containers.executor;
         executor.note_idle_volume_users().await?;
         loop {
-            let reserved: Result<Vec<_>, _> =
-                order.volumes.iter().map(|name| executor.volumes().begin_export(name)).collect();
+            let store = executor.volumes().clone();
+            let volumes = order.volumes.clone();
+            let paths = order.paths.clone();
+            let reserved = on_thread(move || {
+                let of_volumes = volumes.iter().map(|name| store.begin_export(name));
+                let of_paths = paths.iter().map(|path| store.begin_path_export(path));
+                of_volumes.chain(of_paths).collect::<Result<Vec<_>, _>>()
+            })
+            .await;
             match reserved {
                 _ if !self.is_ordered(order) => return Err(Error::TaskEnded),
                 Err(error) if error.is_temporary() => tokio::time::sleep(BUSY_PAUSE).await,
@@ -184,9 +210,15 @@ impl Prepared<'_> {
     }
 }
 
+/// Whether an existing path shares files with a repository on this machine. Blocks.
+fn has_repository(path: &str, repository: &Repository) -> bool {
+    let resolved = [path, &repository.address].map(std::fs::canonicalize);
+    repository.is_directory() && matches!(resolved, [Ok(own), Ok(other)] if overlap(&own, &other))
+}
+
 /// False for the settings of a stack, which each of its backups includes, and no service writes.
 fn has_data(export: &Export, order: &BackupOrder) -> bool {
-    match Derived::of(export.name()) {
+    match Derived::of(export.name()).filter(|_| !order.paths.contains(export.name())) {
         None => true,
         Some((_, Derived::Files)) => false,
         Some(_) => order.task.is_none_or(|task| export.is_mounted_by(task)),

@@ -6,7 +6,9 @@ use failure::chain;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use types::Timestamp;
-use types::backup::{BackupOrder, BackupResult, BackupSettings, Release, SlotResult, Snapshot};
+use types::backup::{
+    BackupOrder, BackupResult, BackupSettings, Release, SavedPath, SlotResult, Snapshot,
+};
 use worker_api::volumes::schedules::Upload;
 
 use super::copy::Saved;
@@ -119,6 +121,11 @@ impl<'a> Slot<'a> {
         self.result.served_requests < self.order.record.requests
     }
 
+    fn has_new_path(&self) -> bool {
+        let known = &self.result.paths;
+        self.order.paths.iter().any(|path| known.iter().all(|found| found.path != *path))
+    }
+
     fn time_until_backup(&self) -> Duration {
         let Self { order, result, .. } = self;
         match self.retry {
@@ -126,6 +133,7 @@ impl<'a> Slot<'a> {
             Some(retry) if retry.settings != order.settings => Duration::ZERO,
             Some(retry) => retry.at.saturating_duration_since(Instant::now()),
             None if !order.volumes.is_subset(&result.volumes) => Duration::ZERO,
+            None if self.has_new_path() => Duration::ZERO,
             None if order.task.is_none() && result.is_final && result.error.is_empty() => {
                 Duration::MAX
             }
@@ -168,6 +176,13 @@ impl<'a> Slot<'a> {
         if upload.is_none() {
             self.next = Next::Wait;
             self.commanded_at = None;
+            match self.node.copies.survey(&self.order).await {
+                Ok(paths) => self.announce(paths),
+                Err(error) => {
+                    self.result.served_requests = self.order.record.requests;
+                    return self.fail(&error);
+                }
+            }
             self.result.served_requests = self.order.record.requests;
         }
         let listed = match self.job().snapshots().await {
@@ -199,6 +214,15 @@ impl<'a> Slot<'a> {
                     self.care(Occasion::of_failure(cause)).await;
                 }
             }
+        }
+    }
+
+    /// Users see the size of a new path before its upload, which can take days.
+    fn announce(&mut self, paths: Vec<SavedPath>) {
+        let is_new = self.has_new_path();
+        self.result.paths = paths;
+        if is_new {
+            self.publish();
         }
     }
 
@@ -255,6 +279,7 @@ impl<'a> Slot<'a> {
             }
             None => (self.order.clone(), None),
         };
+        let (order, paths) = self.without_refused_paths(order)?;
         let order = &order;
         let is_of_deployment = copied.is_some();
         if !is_of_deployment {
@@ -279,6 +304,7 @@ impl<'a> Slot<'a> {
             generation: order.generation,
             swarm: node.parts.swarm.to_string(),
             release: if is_of_deployment { order.release } else { self.present_release() },
+            paths,
             ..Snapshot::default()
         };
         let new = self.job().next_snapshot(
@@ -301,6 +327,26 @@ impl<'a> Slot<'a> {
             error: String::new(),
             ..self.result.clone()
         })
+    }
+
+    /// Also returns the paths that remain. A refused one must not cost the other data its backup.
+    fn without_refused_paths(
+        &self,
+        mut order: BackupOrder,
+    ) -> Result<(BackupOrder, Vec<SavedPath>), Error> {
+        let mut saved = vec![];
+        let mut reasons = vec![];
+        for found in self.result.paths.iter().filter(|found| order.paths.contains(&found.path)) {
+            match &found.refusal {
+                Some(reason) => reasons.push(format!("{}: {reason}", found.path)),
+                None => saved.push(found.clone()),
+            }
+        }
+        order.paths = saved.iter().map(|found| found.path.clone()).collect();
+        if order.volumes.is_empty() && saved.is_empty() {
+            return Err(Error::OnlyRefusedPaths(reasons.join("; ")));
+        }
+        Ok((order, saved))
     }
 
     /// A deployment can begin during a copy, and its migration may then be part of the snapshot.

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use super::locks::{self, Users};
 use super::output::{self, Output, Patience};
-use super::{Directories, Error, VOLUMES_DIR};
+use super::{Directories, Error};
 
 /// Paths in the container.
 pub(super) const RESTORE_DIR: &str = "/tmp/restore";
@@ -158,7 +158,7 @@ fn base_spec(call: &Call<'_>) -> RuntimeSpec {
     if let Some((access, directories)) = call.volumes {
         let parent = if access == Access::Read { "" } else { RESTORE_DIR };
         let volume = |(name, path): (&String, &PathBuf)| {
-            bind(path, &format!("{parent}{VOLUMES_DIR}/{name}"), access)
+            bind(path, &format!("{parent}{}", super::location(name)), access)
         };
         spec.mounts.extend(directories.iter().map(volume));
         // Attributes such as `trusted.*` and `security.NTACL` need `SYS_ADMIN`.

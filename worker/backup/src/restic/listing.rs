@@ -3,14 +3,14 @@
 //! A snapshot is incomplete if it has restic's tag `repaired`, or if another snapshot marks it with the
 //! tag `incomplete=ID`. Such a mark can also be written to storage that removes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use types::Timestamp;
-use types::backup::{Line, Release, Snapshot, later_branch, newest, rank};
+use types::backup::{Line, Release, SavedPath, Snapshot, later_branch, newest, rank};
 
 use super::drafts::DRAFT_TAG;
-use super::{Error, VOLUMES_DIR};
+use super::{Error, PATHS_DIR, VOLUMES_DIR};
 
 pub(super) const MARK_TAG: &str = "incomplete";
 const REPAIRED_TAG: &str = "repaired";
@@ -103,6 +103,8 @@ pub(super) fn tags_of(snapshot: &Snapshot) -> String {
     tags.extend(line.map(|line| format!("line={}", line.0)));
     tags.extend(counter.map(|counter| format!("counter={counter}")));
     tags.extend((*disk_bytes > 0).then(|| format!("disk={disk_bytes}")));
+    let sizes = Vec::from_iter(snapshot.paths.iter().map(|path| path.bytes.to_string()));
+    tags.extend((!sizes.is_empty()).then(|| format!("path-sizes={}", sizes.join(":"))));
     if release.is_known() {
         tags.push(format!("deployment={},deployed={}", release.number, release.created_at.0));
     }
@@ -135,6 +137,19 @@ impl Entry {
         self.tags.iter().any(|tag| tag == REPAIRED_TAG)
     }
 
+    /// The tag `path-sizes` has their sizes, in the order of the paths.
+    fn absolute_paths(&self) -> Vec<SavedPath> {
+        let paths: BTreeSet<&str> =
+            self.paths.iter().filter_map(|path| path.strip_prefix(PATHS_DIR)).collect();
+        let mut sizes = self.tag("path-sizes").unwrap_or_default().split(':');
+        let with_size = |path: &str| SavedPath {
+            path: path.to_owned(),
+            bytes: sizes.next().and_then(|size| size.parse().ok()).unwrap_or(0),
+            refusal: None,
+        };
+        paths.into_iter().map(with_size).collect()
+    }
+
     /// `None` for a snapshot that a user has added. It is not restored, and does not expire.
     fn snapshot(&self) -> Option<Snapshot> {
         let names =
@@ -152,7 +167,7 @@ impl Entry {
             disk_bytes: self.number("disk").unwrap_or(0),
             is_incomplete: self.is_repaired(),
             is_foreign: false,
-            paths: vec![],
+            paths: self.absolute_paths(),
             release: Release {
                 number: self.number("deployment").unwrap_or(0),
                 created_at: Timestamp(self.number("deployed").unwrap_or(0)),

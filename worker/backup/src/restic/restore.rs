@@ -1,11 +1,13 @@
 //! The commands of restic that bring the files of a snapshot back.
 
+use std::path::PathBuf;
+
 use tools::Access;
 use types::backup::Repository;
 
 use super::container::{Call, RESTORE_DIR};
 use super::output::Patience;
-use super::{Directories, Error, Restic, VOLUMES_DIR};
+use super::{Directories, Error, Restic, location};
 
 /// The labels of security modules depend on the policy of a machine. A move omits them too.
 const LABELS: [&str; 5] = ["selinux", "apparmor", "ima", "evm", "SMACK64*"];
@@ -22,12 +24,41 @@ impl Restic {
         directories: &Directories,
         on_progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), Error> {
+        let mut args = vec![snapshot_id.to_owned(), format!("--target={RESTORE_DIR}")];
+        args.extend(directories.keys().map(|name| format!("--include={}", location(name))));
+        self.run_restore(repository, &args, directories, on_progress).await
+    }
+
+    /// Like [`Self::restore`], but creates the last component of an absolute path in `dir`.
+    pub async fn restore_path(
+        &self,
+        repository: &Repository,
+        snapshot_id: &str,
+        (path, dir): (&str, PathBuf),
+        on_progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), Error> {
+        const TARGET: &str = "/target";
+        let saved = location(path);
+        let (parent, name) = saved.rsplit_once('/').unwrap_or_default();
+        let args = [
+            format!("{snapshot_id}:{parent}"),
+            format!("--target={RESTORE_DIR}{}", location(TARGET)),
+            format!("--include=/{}", literal_pattern(name)),
+        ];
+        self.run_restore(repository, &args, &[(TARGET.to_owned(), dir)].into(), on_progress).await
+    }
+
+    async fn run_restore(
+        &self,
+        repository: &Repository,
+        selection: &[String],
+        directories: &Directories,
+        on_progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), Error> {
         let call = |labels: &[&str]| {
-            let line = format!(
-                "restore {snapshot_id} --json --sparse --verify --no-lock --target {RESTORE_DIR}"
-            );
+            let line = "restore --json --sparse --verify --no-lock";
             let mut args: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            args.extend(directories.keys().map(|name| format!("--include={VOLUMES_DIR}/{name}")));
+            args.extend_from_slice(selection);
             args.extend(labels.iter().map(|name| format!("{EXCLUDE_ATTRIBUTE}=security.{name}")));
             Call { args, volumes: Some((Access::Write, directories)), patience: Patience::Long }
         };
@@ -50,4 +81,11 @@ impl Restic {
         let bytes = sizes["total_uncompressed_size"].as_u64().or(sizes["total_size"].as_u64());
         bytes.ok_or_else(|| output.failure("restic has not reported a size", repository))
     }
+}
+
+/// A pattern of Go's `filepath.Match`, which restic uses, that only matches this name.
+fn literal_pattern(name: &str) -> String {
+    ["\\", "*", "?", "["]
+        .iter()
+        .fold(name.to_owned(), |text, special| text.replace(special, &format!("\\{special}")))
 }

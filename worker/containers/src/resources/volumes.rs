@@ -24,6 +24,8 @@ pub(super) struct Volumes;
 #[boxed::future]
 impl Resource for Volumes {
     async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
+        let attached = preparation.shared.volumes.attach_paths(&preparation.task);
+        attached.map_err(|error| volume_error(&error))?;
         let requests = &preparation.plan.volumes;
         if requests.is_empty() {
             return Ok(());

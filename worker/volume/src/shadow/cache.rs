@@ -15,7 +15,7 @@
 //! which is not kept.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::Mirror;
 use super::space::{Space, Usage};
 use crate::room::poll;
-use crate::{Error, Volume, VolumeStore};
+use crate::{Error, VolumeStore, shadow_name};
 
 /// The time in which a backup must return a recalled shadow.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -93,16 +93,18 @@ impl CachedShadow {
     /// `None` if the disk has no room for the copy. The caller must have reserved the volume.
     pub(crate) fn borrow(
         store: &VolumeStore,
-        volume: &Volume,
+        name: &str,
+        source: PathBuf,
         recall: &CancellationToken,
     ) -> Result<Option<Self>, Error> {
         let directory = &store.shared.directory;
-        let (loan, kept) = store.lend(&volume.name, recall);
-        let mirror = match kept {
+        let key = shadow_name(name);
+        let (loan, kept) = store.lend(&key, recall);
+        let mirror = match kept.filter(|mirror| mirror.copies(&source)) {
             Some(mirror) => mirror,
             None => {
                 let dirs = directory.begin_shadow(&loan.name)?;
-                Mirror::new(&volume.name, directory.data(volume), dirs)?
+                Mirror::new(name, source, dirs)?
             }
         };
         let usage = Usage::of(&mirror.source);
@@ -129,7 +131,7 @@ impl CachedShadow {
             entry.promised_bytes = growth;
         }
         drop(entries);
-        let is_second = loan.name != volume.name;
+        let is_second = loan.name != key;
         Ok(has_room.then_some(Self { mirror, usage, recall: recall.clone(), is_second, loan }))
     }
 

@@ -59,9 +59,12 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// Blocks.
-    pub(crate) fn of(dir: &Path) -> Self {
+    pub(crate) fn of(path: &Path) -> Self {
         let mut usage = Self::default();
-        directory::visit(dir, |metadata| usage.count(metadata));
+        match path.metadata() {
+            Ok(metadata) if metadata.is_file() => usage.count(&metadata),
+            Ok(_) | Err(_) => directory::visit(path, |metadata| usage.count(metadata)),
+        }
         usage
     }
 

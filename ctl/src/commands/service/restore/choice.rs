@@ -1,9 +1,10 @@
 //! Looks at the snapshot of a restore before it begins: to learn which volumes it has, and to ask
-//! before it replaces the data of a running task. A plain restore in a script needs neither, so its
-//! node selects the snapshot.
+//! before it replaces a path or the data of a running task. A plain restore in a script needs no
+//! snapshot for that, so its node selects one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
+use std::path::Path;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
@@ -43,7 +44,7 @@ impl Restore {
         connection: &Connection,
         request: &mut RestoreServiceRequest,
     ) -> Result<Changes, Error> {
-        let Slot { service, number, is_running } = self.find_slot(connection, &request.key).await?;
+        let Slot { service, number, is_running } = Self::find_slot(connection, request).await?;
         let name = &service.spec.name;
         let needs_contents = self.from_service.is_some()
             || !self.rename_volume.is_empty()
@@ -67,7 +68,20 @@ impl Restore {
         }
         changes.lines(request.repeats_migrations).into_iter().for_each(output::note);
         let warning = question(&format!("{name}.{number}"), chosen.as_ref(), Timestamp::now());
-        if asks && !output::confirm_or_recommend(&warning, "--yes").await? {
+        let mut warnings = Vec::from_iter(asks.then_some(warning));
+        if !self.no_paths {
+            request.paths = paths_to_restore(connection, &service, number, chosen.as_ref()).await?;
+        }
+        if !request.paths.is_empty() && !self.copy && !self.yes {
+            warnings.extend(path_question(connection, &service, request).await?);
+        }
+        let flag = if request.paths.is_empty() {
+            "--yes".to_owned()
+        } else {
+            format!("--yes to replace {}, or --no-paths", request.paths.join(" and "))
+        };
+        if !warnings.is_empty() && !output::confirm_or_recommend(&warnings.join(" "), &flag).await?
+        {
             return Err(Error::Failed(format!("{name} was not restored")));
         }
         Ok(changes)
@@ -113,9 +127,13 @@ impl Restore {
         Ok(chosen.cloned())
     }
 
-    async fn find_slot(&self, connection: &Connection, key: &str) -> Result<Slot, Error> {
+    async fn find_slot(
+        connection: &Connection,
+        request: &RestoreServiceRequest,
+    ) -> Result<Slot, Error> {
+        let selected = Some(request.slot).filter(|slot| *slot != 0);
         let control = connection.control();
-        let found = control.get_service(GetServiceRequest { key: key.to_owned() }).await?;
+        let found = control.get_service(GetServiceRequest { key: request.key.clone() }).await?;
         let service = found.into_view()?.service;
         let name = &service.spec.name;
         let request =
@@ -123,8 +141,8 @@ impl Restore {
         let mut tasks = control.list_tasks(request).await?.into_tasks()?;
         tasks.retain(Task::is_runnable);
         // The managers refuse a service with several slots unless one is selected.
-        let number = self.slot.or(tasks.first().map(|task| task.slot)).unwrap_or(1);
-        let is_clear = self.slot.is_some() || tasks.iter().all(|task| task.slot == number);
+        let number = selected.or(tasks.first().map(|task| task.slot)).unwrap_or(1);
+        let is_clear = selected.is_some() || tasks.iter().all(|task| task.slot == number);
         let is_running = is_clear
             && tasks
                 .iter()
@@ -151,6 +169,58 @@ async fn last_confirmed(
         view.service == service && view.record.subject.slot == slot && view.record.has_snapshot()
     });
     Ok(own.map(|view| Snapshot { time: view.record.result.saved_at, ..Snapshot::default() }))
+}
+
+/// The paths in a snapshot that the service still writes, and does not exclude. If the node selects
+/// the snapshot, these are the paths that the schedule saves.
+async fn paths_to_restore(
+    connection: &Connection,
+    service: &Service,
+    slot: u64,
+    snapshot: Option<&Snapshot>,
+) -> Result<Vec<String>, Error> {
+    let spec = &service.spec;
+    if let Some(snapshot) = snapshot.filter(|snapshot| !snapshot.id.is_empty()) {
+        let paths = snapshot.paths.iter().map(|saved| saved.path.clone());
+        let options = spec.path_options();
+        let is_written = |path: &String| spec.savable_paths().any(|own| own == *path);
+        return Ok(paths.filter(|path| is_written(path) && !options.excludes(path)).collect());
+    }
+    let mut paths = spec.saved_paths();
+    if !paths.is_empty() {
+        let views = ls::list(connection).await?.backups.into_iter();
+        let own =
+            views.filter(|view| view.service == spec.name && view.record.subject.slot == slot);
+        for found in own.flat_map(|view| view.record.result.paths) {
+            paths.retain(|path| *path != found.path || found.refusal.is_none());
+        }
+    }
+    Ok(Vec::from_iter(paths))
+}
+
+/// Asks the managers what the restore of the paths would do, and limits the request to that.
+async fn path_question(
+    connection: &Connection,
+    service: &Service,
+    request: &mut RestoreServiceRequest,
+) -> Result<Option<String>, Error> {
+    let preview = RestoreServiceRequest { is_preview: true, ..request.clone() };
+    let effects = connection.control().restore_service(preview).await?;
+    let node = effects.node;
+    let mut others = BTreeSet::from_iter(service.spec.savable_paths());
+    others.retain(|own| request.paths.iter().all(|path| !Path::new(own).starts_with(path)));
+    request.paths = effects.paths;
+    if request.paths.is_empty() {
+        return Ok(None);
+    }
+    let mut text = format!("The restore replaces {} on node {node}.", request.paths.join(" and "));
+    if !effects.other_services.is_empty() {
+        text += &format!(" It also stops and restarts {}.", effects.other_services.join(", "));
+    }
+    if !others.is_empty() {
+        text += &format!(" It does not restore {}.", Vec::from_iter(others).join(" and "));
+    }
+    Ok(Some(text))
 }
 
 /// The only snapshot whose ID starts with `prefix`, or without one the newest of the slot.

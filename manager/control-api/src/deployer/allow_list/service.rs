@@ -49,7 +49,7 @@ impl AllowList<'_> {
         let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
         let known = [
             settings.as_slice(),
-            &[command, labels::BACKUP_IF_UNNAMED, STACK_IMAGE_LABEL],
+            &[command, labels::BACKUP_IF_UNNAMED, labels::BACKUP_PATHS, STACK_IMAGE_LABEL],
             &types::schedule::LABELS,
         ]
         .concat();

@@ -8,7 +8,7 @@ use types::stack::{ComposeOptions, STACK_LABEL};
 use super::*;
 
 /// Each service is a list of sources. Those that end in `conf` are read-only.
-fn application(services: &[&str]) -> World {
+pub(super) fn application(services: &[&str]) -> World {
     let mut world = World::new();
     world.remove_task(1);
     let id = store::ObjectId::Service(ServiceId::from_number(1));
@@ -73,10 +73,12 @@ fn paths_and_other_tasks_of_a_stack_only_follow_at_the_switch() {
     };
     world.apply(vec![Action::Create(record.into())]);
     let state = &world.state;
-    let stack = StackMove::new(state, state.stack_by_name("s").unwrap(), state.node(target).unwrap());
+    let stack =
+        StackMove::new(state, state.stack_by_name("s").unwrap(), state.node(target).unwrap());
     let (moving, record) = stack.plan(source, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
     assert_eq!(names(&moving), "db uploads");
-    let cluster = Cluster { volume_moves: vec![moving], ..Cluster::clone(state.cluster().unwrap()) };
+    let cluster =
+        Cluster { volume_moves: vec![moving], ..Cluster::clone(state.cluster().unwrap()) };
     world.apply(vec![Action::Update(record.into()), Action::Update(cluster.into())]);
     let followers = |world: &World| {
         let writer = world.state.service(ServiceId::from_number(2)).unwrap();
@@ -125,6 +127,7 @@ fn restores_bring_a_group_to_one_node_and_each_volume_once() {
     let restore = |world: &World, number, to: Option<u128>| {
         let request = RestoreRequest {
             repeats_migrations: true,
+            paths: &[],
             subject: world.task(number).backup_subject(),
             snapshot: "",
             origin: None,

@@ -51,6 +51,7 @@ impl World {
             to: None,
             kind,
             repeats_migrations: true,
+            paths: &[],
         };
         let planned =
             plan_restore(&self.state, &request, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
@@ -169,6 +170,7 @@ fn restore_takes_the_volumes_that_the_snapshot_has() {
             to,
             kind,
             repeats_migrations: true,
+            paths: &[],
         };
         plan_restore(&world.state, &request, 7, Timestamp::default())
     };
@@ -380,6 +382,7 @@ fn requests_have_the_effects_of_the_table() {
         let subject = world.task(1).backup_subject();
         let restore = RestoreRequest {
             repeats_migrations: true,
+            paths: &[],
             subject,
             snapshot: "",
             origin: None,

@@ -31,7 +31,8 @@ impl Copies {
                 .iter()
                 .flat_map(|notice| &notice.backups)
                 .filter(|order| order.settings.needs_copy())
-                .flat_map(|order| order.volumes.clone())
+                .flat_map(|order| order.volumes.iter().chain(&order.paths))
+                .map(|name| volume::shadow_name(name))
                 .collect();
             let volumes = self.containers.executor.volumes().clone();
             let delay = blocking(move || check(&volumes, &needed)).await.unwrap_or_else(|error| {
@@ -65,7 +66,7 @@ impl Copies {
         self.prepared(order, lent, recall, saved).await
     }
 
-    /// Takes over finished shadows, which have the order of the volumes.
+    /// Takes over finished shadows, which have the order of the volumes, and then that of the paths.
     pub(in crate::backups) async fn prepared<'a>(
         &'a self,
         order: &'a BackupOrder,
@@ -82,7 +83,7 @@ impl Copies {
             saved.disk_bytes_max = saved.disk_bytes + spare_bytes / 2;
         }
         let paths = lent.iter().map(|shadow| shadow.path().to_owned());
-        let directories = order.volumes.iter().cloned().zip(paths).collect();
+        let directories = order.volumes.iter().chain(&order.paths).cloned().zip(paths).collect();
         let shadows =
             Shadows { lent, recall, restic: self.restic.clone(), cleanups: self.cleanups.clone() };
         Ok(Prepared { copies: self, order, directories, source: Source::Shadows(shadows), saved })

@@ -1,0 +1,146 @@
+//! The nodes of the absolute paths that backups save and restores replace.
+//!
+//! No node reports a path, so its data is where the last task has mounted it. A restore stops that
+//! task and lists it, which leads from there to the target, as a move does for a volume.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use types::backup::{Subject, bound_paths, overlap};
+use types::constraint::all_match;
+use types::container_spec::clean_path;
+use types::node::{Availability, NodeState};
+use types::stack::STACK_LABEL;
+use types::volume_layout::data_binds;
+use types::volume_move::{MovePhase, VolumeMove};
+use types::{Node, NodeId, Service, Task, TaskSpec};
+
+use crate::slots::may_have_written;
+use crate::{Obstacle, Placement, Volumes, hostname};
+
+/// Whether a task sees files that a restore replaces.
+#[must_use]
+pub fn uses_restored_path(moving: &VolumeMove, spec: &TaskSpec) -> bool {
+    let mut paths = moving.replaced_paths();
+    paths.any(|path| bound_paths(&spec.container).any(|bound| overlap(bound, path)))
+}
+
+fn latest<'t>(tasks: impl Iterator<Item = &'t Task>) -> Option<&'t Task> {
+    let started = tasks.filter(|task| may_have_written(task));
+    started.max_by_key(|task| (task.meta.creation(), task.id))
+}
+
+impl<'s> Volumes<'s> {
+    /// The node that has or had the valid files of a slot's path. It may have been removed.
+    #[must_use]
+    pub fn path_holder(&self, subject: Subject, path: &str) -> Option<NodeId> {
+        let service = self.state.service(subject.service?)?;
+        let tasks = self.state.tasks_in_slot(service.id, subject.slot).map(AsRef::as_ref);
+        let mounts = |task: &&Task| bound_paths(&task.spec.container).any(|bound| bound == path);
+        if let Some(task) = latest(tasks.filter(mounts)) {
+            return self.follow_restores(task, path);
+        }
+        let recorded = || {
+            let stack = self.state.stack_by_name(service.spec.labels.get(STACK_LABEL)?)?;
+            *stack.sources.iter().find(|(source, _)| clean_path(source) == path)?.1
+        };
+        recorded().or_else(|| self.state.backup_record(subject)?.result.node)
+    }
+
+    /// Like `follow_moves`, for a path.
+    fn follow_restores(&self, task: &Task, path: &str) -> Option<NodeId> {
+        let mut node = task.node_id?;
+        let mut has_moved = false;
+        for moving in self.state.volume_moves() {
+            if moving.phase == MovePhase::Switched
+                && moving.from == node
+                && moving.replaced_paths().any(|restored| Path::new(path).starts_with(restored))
+                && (has_moved || moving.tasks.contains(&task.id))
+            {
+                node = moving.to;
+                has_moved = true;
+            }
+        }
+        Some(node)
+    }
+
+    /// The node that replaces `node` for the bind mounts of a task. That needs the restore of all paths
+    /// that it writes, except those that its backups exclude.
+    pub(crate) fn node_after_restores(&self, task: &Task, node: NodeId) -> NodeId {
+        let last = latest(self.state.tasks_of_service(task.service_id).map(AsRef::as_ref));
+        let last_there = last.filter(|last| last.node_id == Some(node));
+        let Some((last, service)) = last_there.zip(self.state.service(task.service_id)) else {
+            return node;
+        };
+        let options = service.spec.path_options();
+        let follow = |path: &str| self.follow_restores(last, path);
+        let container = &task.spec.container;
+        let mut targets = bound_paths(container).filter_map(|path| follow(&path));
+        let mut written = data_binds(container).map(|mount| clean_path(&mount.source));
+        let target = targets.find(|target| *target != node).unwrap_or(node);
+        let has_all = written.all(|path| options.excludes(&path) || follow(&path) == Some(target));
+        if has_all { target } else { node }
+    }
+
+    /// The restore for which a task must not start on a node, because it replaces its paths there.
+    pub(crate) fn path_restore_on(&self, node: NodeId, task: &Task) -> Option<Obstacle> {
+        let moving = self.open_moves().iter().find(|moving| {
+            let is_locked = match moving.phase {
+                MovePhase::Stopping => [moving.from, moving.to].contains(&node),
+                MovePhase::Switched => moving.to == node && moving.pending.contains(&node),
+                MovePhase::Copying | MovePhase::Canceled => false,
+            };
+            is_locked && uses_restored_path(moving, &task.spec)
+        })?;
+        Some(Obstacle::Restoring { target: hostname(self.state, moving.to) })
+    }
+
+    /// The node of a task under Docker's rules, which tie no other task to its bind mounts: that of its
+    /// saved paths, or that on which a restore has stopped its predecessor.
+    pub(crate) fn saved_path_placement(&self, task: &Task) -> Option<Placement> {
+        let first_path = bound_paths(&task.spec.container).next()?;
+        let spec = &self.state.service(task.service_id)?.spec;
+        let takes_tasks = |node: &Node| {
+            node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+        };
+        // A failover leaves the paths behind.
+        let stays = spec.backup().is_some_and(|settings| settings.failover.is_zero());
+        let saved = spec.saved_paths().pop_first().filter(|_| stays);
+        let (source, id) = match saved.filter(|_| !task.spec.rules().binds_tie_to_node()) {
+            Some(path) => (path.clone(), self.path_holder(task.backup_subject(), &path)?),
+            None => (first_path, self.node_of_stop(task).filter(|node| takes_tasks(node))?.id),
+        };
+        let node = self.state.node(id);
+        let constraints = &task.spec.placement.constraints;
+        // As under Compose's rules, a constraint releases the task.
+        if node.map_or(!constraints.is_empty(), |node| !all_match(constraints, node)) {
+            return None;
+        }
+        let obstacle = (!node.is_some_and(|node| takes_tasks(node))).then(|| Obstacle::BindMount {
+            source: source.clone(),
+            node: hostname(self.state, id),
+        });
+        let nodes = BTreeSet::from([id]);
+        Some(Placement { volumes: vec![source], nodes, obstacle, ..Placement::default() })
+    }
+
+    /// The saved path that keeps a service with Docker's rules away from a node.
+    #[must_use]
+    pub fn saved_path_outside(&self, service: &Service, node: NodeId) -> Option<String> {
+        let mut tie = self.saved_path_placement(&self.next_single_task(service))?;
+        let saved = service.spec.saved_paths();
+        tie.volumes.pop().filter(|path| saved.contains(path) && !tie.nodes.contains(&node))
+    }
+
+    /// The target of the restore that has stopped the last task of a slot there for its paths.
+    fn node_of_stop(&self, task: &Task) -> Option<&'s Node> {
+        let tasks = self.state.tasks_in_slot(task.service_id, task.slot).map(AsRef::as_ref);
+        let last = latest(tasks)?;
+        let moving = self.state.volume_moves().iter().find(|moving| {
+            last.node_id == Some(moving.to)
+                && moving.tasks.contains(&last.id)
+                && uses_restored_path(moving, &task.spec)
+        })?;
+        self.state.node(moving.to).map(AsRef::as_ref)
+    }
+}

@@ -130,7 +130,7 @@ fn run_step(
     }
 }
 
-/// Confirms the command's questions, and presses Ctrl-C once `must_stop` accepts its output.
+/// Answers the command's questions, and presses Ctrl-C once `must_stop` accepts its output.
 /// Returns the exit code and the output.
 fn run_command(
     playground: &mut Playground,
@@ -171,7 +171,7 @@ fn run_command(
             bail!("still runs, and has printed:\n{}", output.join("\n"));
         } else if text.trim_end().ends_with("[y/N]") && text.len() > answered_length {
             answered_length = text.len();
-            input.write_all(b"y\n")?;
+            input.write_all(if command.contains("  # answer no") { b"n\n" } else { b"y\n" })?;
         } else if interrupted_output.is_none() && must_stop(&output) {
             interrupted_output = Some(output);
             input.write_all(b"\x03")?;

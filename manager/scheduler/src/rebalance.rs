@@ -173,7 +173,7 @@ impl Rebalancer {
         let no_pause = Timestamp::default();
         let is_resting = now < stored.rests_until
             && !stored.rests_until.is_ahead_of(now.plus(PAUSE_AFTER_FAILURE));
-        match rebalancing_obstacle(service) {
+        match rebalancing_obstacle(state, service) {
             Some(obstacle) if stored.is_active() => return given_up(obstacle, no_pause),
             Some(_) => return stored.clone(),
             None if is_resting => return stored.clone(),

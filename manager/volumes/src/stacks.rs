@@ -184,6 +184,9 @@ impl<'s> Volumes<'s> {
     /// The node to which its absolute paths or devices tie a service.
     #[must_use]
     pub fn node_of_paths(&self, service: &Service) -> Option<NodeId> {
+        if !service.spec.task.rules().binds_tie_to_node() {
+            return None;
+        }
         self.bind_placement(&self.next_single_task(service))?.nodes.pop_first()
     }
 

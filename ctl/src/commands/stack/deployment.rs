@@ -101,13 +101,10 @@ impl<'f> Deployment<'f> {
         let (connection, stored, for_request) = match found {
             Ok(found) => found,
             // Errors in the files are also reported without a swarm.
-            Err(error) => {
-                let in_files = files.load(Stored::default()).err();
-                return Err(match in_files {
-                    Some(in_files) => Error::Several(vec![in_files, error]),
-                    None => error,
-                });
-            }
+            Err(error) => match files.load(Stored::default()) {
+                Err(in_files) => return Err(Error::Several(vec![in_files, error])),
+                Ok(_) => return Err(error),
+            },
         };
         let rules = choice.rules(stored.rules);
         stored.check_rules(rules)?;
@@ -134,11 +131,10 @@ impl<'f> Deployment<'f> {
         } else if rules == Rules::Compose {
             predecessors =
                 Box::pin(Predecessors::find(host, &connection, &project, &deployed)).await?;
-        }
-        if let Some(survey) = survey.as_mut().filter(|_| rules == Rules::Compose && !is_deployer) {
-            *survey =
-                Box::pin(survey::of_new_paths(&connection, &project.stack(), &deployed)).await?;
-            survey.docker_nodes.extend(&predecessors.docker_nodes);
+            if let Some(survey) = &mut survey {
+                Box::pin(survey::fill(survey, &connection, &project.stack(), &deployed)).await?;
+                survey.docker_nodes.extend(&predecessors.docker_nodes);
+            }
         }
         Ok(Self {
             flags,

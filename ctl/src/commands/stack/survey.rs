@@ -27,11 +27,12 @@ pub(super) enum Answer {
 }
 
 /// Asks for the paths that the services of `spec` do not use yet.
-pub(super) async fn of_new_paths(
+pub(super) async fn fill(
+    survey: &mut Survey,
     connection: &Connection,
     spec: &StackSpec,
     deployed: &[ServiceSpec],
-) -> Result<Survey, Error> {
+) -> Result<(), Error> {
     let paths_of = |service: &ServiceSpec| {
         BTreeSet::from_iter(node_paths(&service.task.container).map(|used| used.path))
     };
@@ -40,13 +41,14 @@ pub(super) async fn of_new_paths(
         let old = deployed.iter().find(|old| old.name == service.name);
         paths.extend(&paths_of(service) - &old.map(paths_of).unwrap_or_default());
     }
-    let mut survey = Survey { paths: paths.clone(), ..Survey::default() };
+    survey.paths.clone_from(&paths);
     if paths.is_empty() {
-        return Ok(survey);
+        return Ok(());
     }
     let nodes = node::nodes(connection).await?;
     let paths = &paths;
-    let requests = nodes.iter().map(|node| async move { (node, ask(connection, node, paths).await) });
+    let requests =
+        nodes.iter().map(|node| async move { (node, ask(connection, node, paths).await) });
     let mut answers = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
     let mut old = BTreeSet::new();
     while let Some((node, answer)) = answers.next().await {
@@ -62,7 +64,7 @@ pub(super) async fn of_new_paths(
             list(&old.iter().map(String::as_str).collect())
         ));
     }
-    Ok(survey)
+    Ok(())
 }
 
 pub(super) async fn ask(connection: &Connection, node: &Node, paths: &BTreeSet<String>) -> Answer {

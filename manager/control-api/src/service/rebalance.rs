@@ -84,7 +84,7 @@ fn forecast(
     for service in state.services().filter(|service| is_selected(service)) {
         let name = &service.spec.name;
         let is_named = named.contains(&service.id);
-        let obstacle = scheduler::rebalancing_obstacle(service);
+        let obstacle = scheduler::rebalancing_obstacle(state, service);
         if is_named && let Some(reason) = &obstacle {
             return Err(Error::Precondition(format!("cannot rebalance service {name}: {reason}")));
         }

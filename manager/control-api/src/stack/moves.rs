@@ -46,10 +46,13 @@ impl ControlApi {
             let service = &service.spec.name;
             format!("service {service} stays, because its constraints exclude node {target}")
         });
+        let spread = Vec::from_iter(planned.spread.iter().map(|member| member.spec.name.as_str()));
+        let sets = (!spread.is_empty())
+            .then(|| format!("the members of sets stay on their nodes: {}", spread.join(", ")));
         let is_member = |id| planned.members().iter().any(|member| member.id == id);
         let neighbors = scheduler::neighbors(&state, name);
         let separated = separations(&state, &neighbors, |own| is_member(own.id).then_some(to));
-        let warnings = excluded.chain(separated).collect();
+        let warnings = excluded.chain(sets).chain(separated).collect();
         Ok(StackMovePlan { to, sources, paths: planned.paths(), warnings })
     }
 

@@ -26,6 +26,8 @@ pub struct StackMove<'s> {
     members: Vec<&'s Service>,
     /// The services that their constraints keep from the target.
     pub excluded: Vec<&'s Service>,
+    /// The members of sets, which stay spread.
+    pub spread: Vec<&'s Service>,
 }
 
 impl<'s> StackMove<'s> {
@@ -38,11 +40,13 @@ impl<'s> StackMove<'s> {
                 && (runs_on_one_node(&service.spec)
                     || record.home.readers.contains_key(&service.spec.name))
         }));
+        let mut spread = all.clone();
         state.remove_spread_sets(&mut all);
+        spread.retain(|service| all.iter().all(|other| other.id != service.id));
         let (members, excluded) = all
             .into_iter()
             .partition(|service| all_match(&service.spec.task.placement.constraints, target));
-        Self { state, record, target, members, excluded }
+        Self { state, record, target, members, excluded, spread }
     }
 
     /// The other nodes that have tasks, volumes or paths of the moving services.

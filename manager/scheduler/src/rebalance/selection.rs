@@ -11,6 +11,7 @@ use store::State;
 use types::container_spec::MountKind;
 use types::rebalance::TaskMove;
 use types::{Node, NodeId, Service, Task, TaskState};
+use volumes::Volumes;
 
 use crate::filter::{Requirements, is_ready, trusted_keys};
 use crate::load::{Loads, PlannedNode};
@@ -20,7 +21,7 @@ const ROUNDS_MAX: usize = 1000;
 
 /// The reason why no task of the service can move, or `None` if they can.
 #[must_use]
-pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
+pub fn rebalancing_obstacle(state: &State, service: &Service) -> Option<String> {
     let spec = &service.spec;
     if spec.mode.replicas().is_none() {
         return Some(format!("its mode is {}", spec.mode.as_str()));
@@ -34,6 +35,9 @@ pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
             Some(format!("its data is in volume {}", mount.source))
         }
         Some(mount) => Some(format!("it can write to {} on its node", mount.source)),
+        None if Volumes::new(state).node_of_paths(service).is_some() => {
+            Some("it needs a path or a device of its node".to_owned())
+        }
         None => service.is_changing().then(|| "its update has not ended".to_owned()),
     }
 }

@@ -182,6 +182,9 @@ fn check_move(shop: &Shop) {
     shop.lab.node(0).run(&format!("volume move shop.dir.data --to {target}"));
     assert_eq!(shop.running().node, target);
     shop.assert_data();
+    shop.laptop.run("stack move shop --to n1");
+    assert_eq!(shop.running().node, "n1");
+    shop.assert_data();
     let again = shop.laptop.run(DEPLOY);
     assert!(again.contains("nothing changed"), "{again}");
 }

@@ -80,14 +80,14 @@ async fn selected_node_never_separates_a_stack_from_its_volumes() {
     let fixture = swarm().await;
     let on = |node: &str| DeployStack {
         node: Some(node.to_owned()),
-        ..request(Compose, &["s_db=/d", "s.files=/f", ""])
+        ..request(Compose, &["rows=/d", "s.files=/f", ""])
     };
     assert_eq!(preview(&fixture, on("n3")).await.0, "n3 n3 n3");
     refuse(&fixture, on("n9"), "n9").await;
     fixture.set_node_state("n1", NodeState::Down).await;
     refuse(&fixture, on("n1"), "must be ready").await;
-    add_volume(&fixture, "n2", "s_db").await;
-    refuse(&fixture, on("n3"), "volume s_db is on node n2").await;
+    add_volume(&fixture, "n2", "rows").await;
+    refuse(&fixture, on("n3"), "volume rows is on node n2").await;
     accept(&fixture, on("n2")).await;
     accept(&fixture, on("n2")).await;
     refuse(&fixture, on("n3"), "swarmctl stack move s --to n3").await;
@@ -116,8 +116,8 @@ async fn new_stack_joins_the_stack_with_its_path_or_its_proxy() {
         if is_proxied {
             join(&mut second);
         }
-        let (nodes, text) = preview(&fixture, second.clone()).await;
-        assert_eq!((&*nodes, text.contains(message)), ("n2", true), "{text}");
+        let (_, text) = preview(&fixture, second.clone()).await;
+        assert!(text.contains("Placing t on node n2") && text.contains(message), "{text}");
         let (_, text) = preview(&fixture, DeployStack { node: Some("n3".into()), ..second }).await;
         assert!(text.contains("but s_1 is on node n2"), "{text}");
     }
@@ -135,6 +135,9 @@ async fn only_paths_that_other_nodes_lack_tie_a_reader() {
             volumes::Volumes::new(&state).node_of_paths(state.service_by_name(name).unwrap())
         };
         assert_eq!((node_of("s_1"), node_of("s_2")), (tie.map(node_id), None));
+        let obstacle =
+            scheduler::rebalancing_obstacle(&state, state.service_by_name("s_1").unwrap());
+        assert_eq!(obstacle.is_some_and(|text| text.contains("needs a path")), tie.is_some());
     }
 }
 
@@ -157,4 +160,21 @@ async fn moved_stack_takes_its_paths_along_unless_a_volume_cannot_follow() {
     fixture.set_node_state("n3", NodeState::Down).await;
     let error = fixture.api.plan_stack_move("s", "n1").unwrap_err().to_string();
     assert!(error.contains("cannot move stack s: node n3 is down"), "{error}");
+}
+
+#[tokio::test]
+async fn deployer_gains_no_path_and_its_survey_is_ignored() {
+    let fixture = swarm().await;
+    let confinement = types::deployer::Confinement {
+        stacks: vec!["s".to_owned()],
+        grants: vec![],
+        is_firewalled: true,
+    };
+    let deployer = ControlApi { deployer: Some(Arc::new(confinement)), ..fixture.api.clone() };
+    let error = deployer.deploy_stack(surveyed(&["/m=/m ro"], ["", "", "/m"])).await.unwrap_err();
+    assert!(error.to_string().contains("bind mounts"), "{error}");
+    let mut request = request(Compose, &["s_db=/d"]);
+    request.survey.docker_nodes.insert(node_id("n3"));
+    let placement = deployer.deploy_stack(request).await.unwrap().placement.concat();
+    assert!(placement.contains("node n2, which has the fewest tasks"), "{placement}");
 }

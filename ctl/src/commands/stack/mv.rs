@@ -10,9 +10,11 @@ use ctl_client::flags::node;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
 use proto::control::{MoveStackRequest, MoveStackResponse, MovedPath};
+use types::change_plan::{ObjectEffect, ObjectPlan};
 use types::stack::home::FoundPaths;
 use types::{ChangePlan, Node};
 
+use super::all_services;
 use super::files::StackName;
 use super::progress::WaitFlags;
 use super::survey::{Answer, ask};
@@ -56,12 +58,13 @@ impl Move {
         let mut plan = remaining(&connection, &request).await?;
         let nodes = node::nodes(&connection).await?;
         let target = nodes.iter().find(|node| node.id.as_str() == plan.to);
-        let target = target.ok_or_else(|| Error::Failed(format!("node {} was removed", self.to)))?;
+        let target =
+            target.ok_or_else(|| Error::Failed(format!("node {} was removed", self.to)))?;
         output::warnings(&plan.warnings);
         self.check_paths(&connection, &nodes, target, &plan.paths).await?;
         let mut emptied = BTreeSet::new();
         let mut deadline = tokio::time::Instant::now();
-        while let Some(first) = plan.sources.first() {
+        while !plan.sources.is_empty() {
             if let Some(from) = plan.sources.iter().find(|from| !emptied.contains(*from)) {
                 let step = MoveStackRequest { from: from.clone(), ..request.clone() };
                 let id = connection.control().move_stack(step).await?.id;
@@ -71,17 +74,32 @@ impl Move {
             } else if tokio::time::Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
             } else {
-                return Err(Error::Failed(format!(
-                    "a part of stack {name} is still on node {}: see `swarmctl stack ps {name}`",
-                    hostname(&nodes, first)
-                )));
+                break;
             }
             plan = remaining(&connection, &request).await?;
         }
-        let flags = WaitFlags::waiting(self.timeout, self.quiet);
-        let unchanged = ChangePlan::default();
-        Box::pin(flags.wait(&connection, &name, &unchanged, Operation::Update)).await?;
+        Box::pin(self.wait(&connection, &name)).await?;
+        // A task without data takes another node if it cannot run on the target.
+        if let Some(other) = remaining(&connection, &request).await?.sources.first() {
+            return Err(Error::Failed(format!(
+                "a part of stack {name} is still on node {}: see `swarmctl stack ps {name}`",
+                hostname(&nodes, other)
+            )));
+        }
         Ok(output::line(format!("Stack {name} is on node {}.", target.hostname()))?)
+    }
+
+    /// Waits until all services of the stack run.
+    async fn wait(&self, connection: &Connection, name: &str) -> Result<(), Error> {
+        let objects = all_services(connection, name).await?.into_iter().map(|view| ObjectPlan {
+            kind: "service".to_owned(),
+            name: view.service.spec.name,
+            effect: ObjectEffect::Keep,
+            fields: vec![],
+        });
+        let plan = ChangePlan { objects: objects.collect(), ..ChangePlan::default() };
+        let flags = WaitFlags::waiting(self.timeout, self.quiet);
+        flags.wait(connection, name, &plan, Operation::Unchanged).await
     }
 
     /// Fails unless the target has each path that has content now, and the user vouches for the copies.
@@ -102,10 +120,13 @@ impl Move {
             Answer::TooOld => Err("run `swarmctl upgrade`".to_owned()),
             Answer::Failed(problem) => Err(problem),
         };
-        let on_target = on_target
-            .map_err(|problem| Error::Failed(format!("cannot ask node {name} for paths: {problem}")))?;
+        let on_target = on_target.map_err(|problem| {
+            Error::Failed(format!("cannot ask node {name} for paths: {problem}"))
+        })?;
         let mut on_sources = BTreeMap::new();
-        for node in nodes.iter().filter(|node| paths.iter().any(|moved| moved.node == node.id.as_str())) {
+        for node in
+            nodes.iter().filter(|node| paths.iter().any(|moved| moved.node == node.id.as_str()))
+        {
             if let Answer::Found(found) = ask(connection, node, &asked).await {
                 on_sources.insert(node.id.as_str(), found);
             }

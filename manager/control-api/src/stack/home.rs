@@ -270,7 +270,8 @@ impl PathCheck<'_> {
         let Some(found) = survey.answers.get(&node) else { return };
         if holders.contains(&node) {
             let rivals = self.candidates(&holders);
-            if rivals.len() > 1 && survey.has_copies(path) && used.access != Access::Device {
+            let is_open = rivals.len() > 1 && !self.is_shared && used.access != Access::Device;
+            if is_open && survey.has_copies(path) {
                 let problem = format!(
                     "{} each have their own {path}, and service {service} uses that of {name}",
                     names(state, &rivals)

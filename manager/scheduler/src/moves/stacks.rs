@@ -16,6 +16,7 @@ use types::{Node, NodeId, Service, Stack, Task, Timestamp};
 use volumes::{Volumes, hostname, is_data_bind, runs_on_one_node};
 
 use super::start::{Bundle, best_target, check_can_move_volumes, check_room, volumes_of};
+use crate::stops::awaits_migration;
 
 /// The parts of a stack that have yet to reach a node.
 pub struct StackMove<'s> {
@@ -109,6 +110,9 @@ impl<'s> StackMove<'s> {
             }
             let name = hostname(state, begun.to);
             return Err(format!("its move to node {name} has not ended: try again later"));
+        }
+        if let Some(task) = self.tasks().find(|task| awaits_migration(state, task)) {
+            return Err(format!("migration {} is running: wait for its end", task.service_name));
         }
         let volumes = self.volumes_on(from);
         let mut bundle = match state.node(from).filter(|_| !volumes.is_empty()) {

@@ -239,7 +239,14 @@ impl Transfer {
                 Some(hostname) => format!("Keeping {paths} in volume {volume} on node {hostname}"),
                 None => format!("Keeping {paths} in volume {volume}"),
             });
-        let changed = self.volumes.iter().flat_map(VolumeFiles::changes).map(|(path, _)| path);
+        let changes: Vec<_> = self.volumes.iter().flat_map(VolumeFiles::changes).collect();
+        let added = changes.iter().filter(|(_, change)| *change == Change::Add);
+        let added: BTreeSet<&str> = added.map(|(path, _)| path.as_str()).collect();
+        // A new directory stands for all of its files.
+        let changed = changes
+            .iter()
+            .map(|(path, _)| path.clone())
+            .filter(|path| path.rsplit_once('/').is_none_or(|(parent, _)| !added.contains(parent)));
         let sent = enumeration(changed).map(|paths| format!("Deploying files {paths}"));
         places.chain(sent).chain(self.omitted()).collect()
     }

@@ -23,7 +23,7 @@ const NEEDLESS: [&str; 16] = [
 ];
 
 /// The others, except for those that need running containers or further machines.
-const CHANGES: [&str; 35] = [
+const CHANGES: [&str; 36] = [
     "backup run",
     "backup setup --remove",
     "backup test-restore",
@@ -49,6 +49,7 @@ const CHANGES: [&str; 35] = [
     "service rm shop_web",
     "service rollback --detach shop_web",
     "service run shop_web true",
+    "stack move --to n2 shop",
     "stack promote shop",
     "stack rm shop",
     "stack rollback shop",

@@ -129,7 +129,7 @@ async fn only_paths_that_other_nodes_lack_tie_a_reader() {
         let fixture = swarm().await;
         accept(&fixture, surveyed(&["/m=/m ro", ""], answers)).await;
         // Later deployments ask nothing, and change nothing.
-        accept(&fixture, request(Compose, &["/m=/m ro db:1", "", ""])).await;
+        accept(&fixture, request(Compose, &["/m=/m ro web:1", "", ""])).await;
         let state = fixture.store.state();
         let node_of = |name| {
             volumes::Volumes::new(&state).node_of_paths(state.service_by_name(name).unwrap())
@@ -174,6 +174,10 @@ async fn deployer_gains_no_path_and_its_survey_is_ignored() {
     let error = deployer.deploy_stack(surveyed(&["/m=/m ro"], ["", "", "/m"])).await.unwrap_err();
     assert!(error.to_string().contains("bind mounts"), "{error}");
     let mut request = request(Compose, &["s_db=/d"]);
+    request.spec.networks.push(NetworkSpec { name: "s_net".into(), ..NetworkSpec::default() });
+    let attachment =
+        types::network::NetworkAttachmentSpec { target: "s_net".into(), ..Default::default() };
+    Arc::make_mut(&mut request.spec.services[0].task).networks.push(attachment);
     request.survey.docker_nodes.insert(node_id("n3"));
     let placement = deployer.deploy_stack(request).await.unwrap().placement.concat();
     assert!(placement.contains("node n2, which has the fewest tasks"), "{placement}");

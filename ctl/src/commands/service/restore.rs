@@ -262,7 +262,8 @@ impl Restore {
             } else {
                 let old = old_copy_name(path, volume_move.id);
                 output::note(format!(
-                    "if node {target} had files at {path}, it keeps them as {old}"
+                    "if node {target} had files at {path}, it keeps them as {old}, or inside \
+                     a mount point"
                 ));
                 output::line(path)?;
             }

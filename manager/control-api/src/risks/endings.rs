@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use risks::{Ending, Table, admits};
 use store::{Action, State};
 use types::node::Availability;
-use types::risk::Risk;
+use types::risk::{Risk, RiskKind};
 use types::{Node, Service, ServiceId};
 
 use crate::{ControlApi, Error, key};
@@ -53,7 +53,13 @@ impl ControlApi {
         let services = users.map(|(service, _)| service.id).collect();
         let source = state.node(moving.from).filter(|_| moving.from != moving.to);
         let ending = source.map_or(Ending::Plain, |node| Ending::Departure(node));
-        self.risks_of_ending(&state, &services, ending)
+        let mut risks = self.risks_of_ending(&state, &services, ending);
+        risks.retain(|risk| {
+            let source = std::path::Path::new(&risk.subject);
+            risk.kind != RiskKind::LeftData
+                || !moving.replaced_paths().any(|restored| source.starts_with(restored))
+        });
+        risks
     }
 
     /// The risks for the services that the new spec of a node drives away, or admits.

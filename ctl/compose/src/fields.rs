@@ -355,7 +355,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn closest_key(known_keys: &[&'static str], key: &str) -> Option<&'static str> {
+pub(crate) fn closest_key(known_keys: &[&'static str], key: &str) -> Option<&'static str> {
     let scored = known_keys.iter().map(|known| (*known, strsim::jaro_winkler(known, key)));
     let similar = scored.filter(|(_, similarity)| *similarity >= SIMILARITY_MIN);
     similar.max_by(|(_, left), (_, right)| left.total_cmp(right)).map(|(known, _)| known)

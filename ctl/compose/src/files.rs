@@ -253,9 +253,11 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
         context.lookup_variable(name, variables)
     };
     let Value::Map(map) = &mut document.value else { return };
-    let is_read =
-        |key: &str| !key.starts_with("x-") || (key == stack_settings::KEY && !context.is_local());
-    for (key, node) in map.iter_mut().filter(|(key, _)| is_read(key)) {
+    let is_read = |key: &str, node: &Node| {
+        !key.starts_with("x-")
+            || (key == stack_settings::KEY && !context.is_local() && stack_settings::are_in(node))
+    };
+    for (key, node) in map.iter_mut().filter(|(key, node)| is_read(key, node)) {
         replace_in_node(context, &lookup, node, &mut vec![key.clone()]);
     }
 }

@@ -17,7 +17,8 @@ use types::route::Route;
 use types::service::labels::{self, BACKUP, BACKUP_IF_UNNAMED};
 use types::task::RestartCondition;
 
-use crate::fields::{Fields, Item};
+use crate::fields::{Fields, Item, closest_key};
+use crate::node::Node;
 use crate::project::Project;
 use crate::service::Service;
 
@@ -26,12 +27,19 @@ pub(crate) const KEY: &str = "x-swarm";
 /// Proxies listen on these ports of all nodes, so a service with a route cannot publish them.
 const PROXY_PORTS: [u16; 2] = [80, 443];
 
+/// Whether the value of [`KEY`] has a setting, or a misspelled one. Files are free to use an extension
+/// key for something else, such as an anchor.
+pub(crate) fn are_in(value: &Node) -> bool {
+    let is_setting = |key: &String| closest_key(&["route", "backup"], key).is_some();
+    value.map().is_some_and(|map| map.iter().any(|(key, _)| is_setting(key)))
+}
+
 /// Gives the services their routes, and returns the schedule for [`schedule_backups`].
 pub(crate) fn read(root: &mut Fields, services: &mut [Service]) -> Option<String> {
     if root.item.context.is_local() {
         return None;
     }
-    let mut fields = root.section(KEY)?;
+    let mut fields = root.get(KEY).filter(|item| are_in(item.node))?.fields()?;
     add_routes(&fields.items_or_text("route"), services);
     let schedule =
         fields.parse("backup", |text| labels::check(BACKUP, text).map(|()| text.trim().to_owned()));

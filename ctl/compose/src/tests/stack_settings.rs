@@ -48,7 +48,6 @@ fn invalid_settings_name_their_position_and_the_choices() {
         ("{route: 'x.org,redirect=y.org'}", "must follow another route"),
         ("{backup: hourly}", "x-swarm.backup: invalid value \"hourly\""),
         ("{bakup: every=1h}", "did you mean \"backup\""),
-        ("text", "it must be a map"),
     ] {
         let files = source(services, settings);
         let errors = files.errors(COMPOSE_STACK);
@@ -57,6 +56,16 @@ fn invalid_settings_name_their_position_and_the_choices() {
             "{errors}"
         );
         files.load(Target::Containers).expect("local containers ignore the key");
+    }
+}
+
+#[test]
+fn key_without_settings_is_an_ordinary_extension() {
+    for value in
+        ["text", "[route]", "&d {replicas: 2, resources: '${UNSET:?}', restart_policy: {}}"]
+    {
+        let specs = source("a: *i", value).load(COMPOSE_STACK).unwrap().stack().services;
+        assert!(!specs[0].has_routes(), "{value}");
     }
 }
 

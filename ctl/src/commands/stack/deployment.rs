@@ -116,7 +116,7 @@ impl<'f> Deployment<'f> {
         let knows_fixed_addresses = stored.knows_fixed_addresses;
         let mut survey = stored.selects_node.then(Survey::default);
         let mut project = files.load(stored)?;
-        super::stored::check_fixed_addresses(&project, knows_fixed_addresses)?;
+        super::stored::check_network_settings(&project, knows_fixed_addresses)?;
         let builds = StackBuilds::new(&project, &deployed, reusable_builds);
         let notes = Notes::of(&project, earlier_notes).await;
         let mistake =

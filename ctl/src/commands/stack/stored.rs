@@ -114,7 +114,7 @@ impl Stored {
 }
 
 /// Fails if a service has a fixed address or a sidecar, which a manager of an earlier release would ignore.
-pub(super) fn check_fixed_addresses(project: &Project, manager_knows: bool) -> Result<(), Error> {
+pub(super) fn check_network_settings(project: &Project, manager_knows: bool) -> Result<(), Error> {
     if manager_knows {
         return Ok(());
     }

@@ -101,6 +101,9 @@ impl TaskRunner {
     /// Runs the task until it is removed. Cancel safe: after a restart of the agent, a new runner
     /// resumes from the record and the existing resources.
     pub(crate) async fn run(mut self) {
+        // The controller was created with the first assignment, and this runner with the latest one.
+        // They differ if the task has received the addresses of its slot in between.
+        self.update_controller().await;
         loop {
             if self.is_unassigned && self.task.status.state.is_terminal() {
                 self.remove().await;
@@ -163,9 +166,7 @@ impl TaskRunner {
         let status = std::mem::take(&mut self.task.status);
         self.task = Task { status, ..Task::clone(&desired.task) };
         self.stop_if_unassigned();
-        if let Err(error) = self.controller.update(Arc::new(self.task.clone())).await {
-            tracing::warn!(task = %self.task.id, %error, "failed to update task");
-        }
+        self.update_controller().await;
         self.save();
         if was_serving && !is_serving(&self.task) {
             let delay = stop_delay(&self.task, &self.shared.endpoints.borrow());
@@ -173,6 +174,12 @@ impl TaskRunner {
                 // The delay ends early if the container exits, because it then serves no clients.
                 drop(tokio::time::timeout(delay, self.controller.wait()).await);
             }
+        }
+    }
+
+    async fn update_controller(&self) {
+        if let Err(error) = self.controller.update(Arc::new(self.task.clone())).await {
+            tracing::warn!(task = %self.task.id, %error, "failed to update task");
         }
     }
 

@@ -87,6 +87,9 @@ pub trait SimulatedExecutor: Clone + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Called with the task that [`Controller::update`] receives.
+    fn on_update(&self, _task: Arc<Task>) {}
+
     /// The tasks whose logs the machine has kept.
     fn kept_logs(&self) -> Vec<RemovedTask> {
         vec![]
@@ -178,7 +181,8 @@ fn gone() -> Error {
 
 #[boxed::future]
 impl<T: SimulatedExecutor> Controller for SimulatedController<T> {
-    async fn update(&self, _: Arc<Task>) -> Result<(), Error> {
+    async fn update(&self, task: Arc<Task>) -> Result<(), Error> {
+        self.executor.on_update(task);
         Ok(())
     }
 

@@ -18,6 +18,8 @@ pub(super) struct Machine {
     requests: Mutex<Vec<String>>,
     /// Errors for the next requests of a kind.
     errors: Mutex<Vec<(&'static str, Error)>>,
+    /// The last assignment that a controller has received after its creation.
+    pub(super) last_update: Mutex<Option<Arc<types::Task>>>,
     pub(super) panics_left: Mutex<usize>,
     hangs_in_prepare: Mutex<bool>,
     pub(super) description: Mutex<NodeDescription>,
@@ -69,6 +71,10 @@ impl SimulatedExecutor for MachineExecutor {
 
     fn describe(&self) -> NodeDescription {
         self.0.description.lock().clone()
+    }
+
+    fn on_update(&self, task: Arc<types::Task>) {
+        *self.0.last_update.lock() = Some(task);
     }
 
     fn on_request(&self, request: &'static str, task: TaskId) -> Result<(), Error> {

@@ -47,6 +47,16 @@ async fn task_runs_completes_and_is_removed() {
 }
 
 #[tokio::test]
+async fn controller_gets_an_assignment_that_follows_the_first_at_once() {
+    let (_manager, node, mut session) = start_in_session().await;
+    session.assign_all(&[task_desiring(1, TaskState::Ready)]).await;
+    session.assign_changes(vec![update(task(1))]).await;
+    session.wait_for_state(1, TaskState::Running).await;
+    let known = node.machine.last_update.lock().clone();
+    assert_eq!(known.unwrap().desired_state, TaskState::Running);
+}
+
+#[tokio::test]
 async fn exit_is_reported_immediately() {
     let (_manager, node, mut session) = start_in_session().await;
     session.assign_all(&[task(1)]).await;

@@ -48,7 +48,10 @@ pub fn neighbors<'s>(state: &'s State, stack: &str) -> Vec<Neighbor<'s>> {
             }
         }
     }
-    found.sort_by_key(|neighbor| matches!(neighbor.shared, Shared::Proxy { .. }));
+    found.sort_by_key(|neighbor| {
+        let own: &'s Service = neighbor.own;
+        (matches!(neighbor.shared, Shared::Proxy { .. }), &own.spec.name)
+    });
     found
 }
 

@@ -73,7 +73,10 @@ pub enum NoNode {
 #[must_use]
 pub fn select_nodes<'s>(state: &'s State, stack: &str, wishes: &Wishes<'_>) -> Sites<'s> {
     let all = state.services_of_stack(stack).map(|service| &**service);
-    let services = Vec::from_iter(all.filter(|service| service.spec.task.rules().sends_paths()));
+    let mut services =
+        Vec::from_iter(all.filter(|service| service.spec.task.rules().sends_paths()));
+    // New services get other IDs in the deployment than in its dry run.
+    services.sort_by_key(|&service| &service.spec.name);
     let mut members = services.clone();
     members.retain(|service| runs_on_one_node(&service.spec));
     let mut users: BTreeMap<&String, Vec<&Service>> = BTreeMap::new();

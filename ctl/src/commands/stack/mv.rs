@@ -10,6 +10,7 @@ use ctl_client::flags::node;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
 use proto::control::{MoveStackRequest, MoveStackResponse, MovedPath};
+use types::access::ClientRole;
 use types::change_plan::{ObjectEffect, ObjectPlan};
 use types::stack::home::FoundPaths;
 use types::{ChangePlan, Node};
@@ -51,6 +52,10 @@ pub(crate) struct Move {
 
 impl Move {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // The managers deny an unknown request in the same way as a forbidden one.
+        if let Some(role @ (ClientRole::Deployer | ClientRole::Reader)) = host.role()? {
+            return Err(Error::Failed(format!("a {role} cannot move a stack: ask an operator")));
+        }
         let name = self.stack.clone().resolve(host).await?;
         let connection = host.connect().await?;
         let request =

@@ -182,8 +182,11 @@ fn check_move(shop: &Shop) {
     shop.lab.node(0).run(&format!("volume move shop.dir.data --to {target}"));
     assert_eq!(shop.running().node, target);
     shop.assert_data();
-    shop.laptop.run("stack move shop --to n1");
-    assert_eq!(shop.running().node, "n1");
+    let other = if target == "n2" { "n3" } else { "n2" };
+    let back = format!("stack move shop --to {other}");
+    shop.laptop.refuses(&back, "a deployer cannot move a stack");
+    shop.lab.node(0).run(&back);
+    assert_eq!(shop.running().node, other);
     shop.assert_data();
     let again = shop.laptop.run(DEPLOY);
     assert!(again.contains("nothing changed"), "{again}");

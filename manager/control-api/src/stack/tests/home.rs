@@ -167,7 +167,7 @@ async fn deployer_gains_no_path_and_its_survey_is_ignored() {
     let fixture = swarm().await;
     let confinement = types::deployer::Confinement {
         stacks: vec!["s".to_owned()],
-        grants: vec![],
+        grants: vec!["image=web".to_owned()],
         is_firewalled: true,
     };
     let deployer = ControlApi { deployer: Some(Arc::new(confinement)), ..fixture.api.clone() };

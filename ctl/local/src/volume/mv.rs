@@ -259,7 +259,8 @@ fn describe(view: MoveView) -> String {
         MovePhase::Switched => "switching".to_owned(),
         MovePhase::Canceled => "canceling".to_owned(),
     };
-    let names = Vec::from_iter(volume_move.volumes).join(", ");
+    let paths = volume_move.restore.iter().flat_map(|restore| &restore.paths);
+    let names = Vec::from_iter(volume_move.volumes.iter().chain(paths).cloned()).join(", ");
     let verb = if volume_move.restore.is_some() { "restoring" } else { "moving" };
     format!("{verb} {names} to {to}: {activity}")
 }

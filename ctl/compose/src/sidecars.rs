@@ -22,7 +22,10 @@ pub(crate) fn adapt_service(fields: &mut Fields, service: &mut Service) {
         item.error(format_args!("the service uses the network of {sidecar:?}: publish them there"));
     }
     for key in ["hostname", "domainname", "dns", "dns_search", "dns_opt", "extra_hosts"] {
-        fields.warn_if_set(key, &format!("the service uses the network of {sidecar:?}: set it there"));
+        fields.warn_if_set(
+            key,
+            &format!("the service uses the network of {sidecar:?}: set it there"),
+        );
     }
     // As in Docker Compose, an update of the sidecar also replaces this service.
     let dependencies = &mut service.spec.depends_on;

@@ -64,9 +64,8 @@ impl Sidecars {
     pub(crate) fn open(&self, task: TaskId, container: &Container) {
         self.0.send_if_modified(|candidates| {
             let candidate = candidates.get_mut(&task);
-            candidate.is_some_and(|candidate| {
-                candidate.container.replace(container.clone()).is_none()
-            })
+            candidate
+                .is_some_and(|candidate| candidate.container.replace(container.clone()).is_none())
         });
     }
 
@@ -89,7 +88,8 @@ impl Sidecars {
     pub(crate) async fn wait_until_open(&self, guest: &Task) -> Result<(), Error> {
         let Some(name) = guest.spec.sidecar() else { return Ok(()) };
         let mut changes = self.0.subscribe();
-        let opened = async { while self.find(guest).is_none() && changes.changed().await.is_ok() {} };
+        let opened =
+            async { while self.find(guest).is_none() && changes.changed().await.is_ok() {} };
         if timeout(WAIT_MAX, opened).await.is_ok() {
             Ok(())
         } else if self.0.borrow().values().any(|candidate| candidate.is_sidecar_of(guest)) {
@@ -149,7 +149,9 @@ impl Resource for SidecarNetwork {
         let network = SharedNetwork::of(&container);
         let hostname_file = network.etc.join("hostname");
         let read = move || (container.init_process(), std::fs::read_to_string(hostname_file));
-        let (Ok(init), Ok(hostname)) = blocking(read).await else { return Err(waiting_error(name)) };
+        let (Ok(init), Ok(hostname)) = blocking(read).await else {
+            return Err(waiting_error(name));
+        };
         let spec = &mut preparation.plan.spec;
         network.apply(spec, task);
         // The shared `/etc/hosts` only resolves the hostname of the sidecar.

@@ -87,7 +87,8 @@ impl Container {
 
     /// The network of the running container.
     pub fn network(&self) -> Result<ContainerNetwork, Error> {
-        let network = ContainerNetwork::of(self.init_process()?).map_err(|error| self.io_error(error))?;
+        let network =
+            ContainerNetwork::of(self.init_process()?).map_err(|error| self.io_error(error))?;
         network.ok_or_else(|| self.ended())
     }
 

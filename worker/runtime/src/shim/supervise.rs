@@ -161,7 +161,11 @@ impl Supervisor {
 
     /// Without its owner, the namespace may have lost a tunnel, so there is no grace period.
     fn end_without_network(&mut self) {
-        self.abort(RuntimeError::refuse(Step::NetworkOwnerDied, "namespace", "its owner has exited"));
+        self.abort(RuntimeError::refuse(
+            Step::NetworkOwnerDied,
+            "namespace",
+            "its owner has exited",
+        ));
     }
 
     fn abort(&mut self, error: RuntimeError) {

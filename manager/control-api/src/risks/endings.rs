@@ -4,11 +4,13 @@
 //! a task. The [`Ending`] decides which other data the service leaves.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use risks::{Ending, Table, admits};
 use store::{Action, State};
-use types::node::Availability;
+use types::node::{Availability, NodeState};
 use types::risk::{Risk, RiskKind};
+use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, Service, ServiceId};
 
 use crate::{ControlApi, Error, key};
@@ -39,7 +41,18 @@ impl ControlApi {
         // The removal itself refuses a key that selects no node, or several.
         let Ok(node) = key::node(&state, key, self.membership.self_id()) else { return vec![] };
         let services = users_of(&state, node).map(|service| service.id).collect();
-        self.risks_of_ending(&state, &services, Ending::Departure(node))
+        let mut risks = self.risks_of_ending(&state, &services, Ending::Departure(node));
+        // A lost node sends no more reports, so it keeps the notes of paths that were restored elsewhere.
+        if node.status.state == NodeState::Down {
+            let mut moves = Vec::from_iter(state.volume_moves());
+            moves.retain(|moving| {
+                moving.phase == MovePhase::Switched
+                    && moving.from == node.id
+                    && moving.to != node.id
+            });
+            risks.retain(|risk| !moves.iter().any(|moving| is_restored(risk, moving)));
+        }
+        risks
     }
 
     /// The data that a move or a restore does not give to the tasks which it replaces.
@@ -54,11 +67,7 @@ impl ControlApi {
         let source = state.node(moving.from).filter(|_| moving.from != moving.to);
         let ending = source.map_or(Ending::Plain, |node| Ending::Departure(node));
         let mut risks = self.risks_of_ending(&state, &services, ending);
-        risks.retain(|risk| {
-            let source = std::path::Path::new(&risk.subject);
-            risk.kind != RiskKind::LeftData
-                || !moving.replaced_paths().any(|restored| source.starts_with(restored))
-        });
+        risks.retain(|risk| !is_restored(risk, moving));
         risks
     }
 
@@ -90,6 +99,12 @@ impl ControlApi {
         }
         Ok(risks)
     }
+}
+
+/// Whether a risk is about leaving a path that this restore replaces.
+fn is_restored(risk: &Risk, moving: &VolumeMove) -> bool {
+    risk.kind == RiskKind::LeftData
+        && moving.replaced_paths().any(|restored| Path::new(&risk.subject).starts_with(restored))
 }
 
 /// The services with a task on a node, or with data in one of its paths.

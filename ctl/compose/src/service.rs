@@ -179,7 +179,7 @@ fn add_container_name_alias(fields: &mut Fields, networks: &mut [Attachment]) {
     let Some(item) = fields.get_unless_ignored("container_name") else { return };
     let Some(name) = item.text() else { return };
     // As in Docker Compose, other services reach it under the names of its sidecar.
-    if item.context.follows_compose() && crate::sidecars::is_requested(fields) {
+    if item.context.follows_compose() && crate::unsupported::names_sidecar(fields) {
         return;
     }
     // Managers only accept aliases that consist of DNS labels.

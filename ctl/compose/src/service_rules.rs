@@ -34,7 +34,7 @@ pub(crate) fn adapt(fields: &mut Fields, service: &mut Service) {
     if task.resources.limits.memory_bytes == 0 {
         task.resources.swap_bytes = None;
     }
-    crate::sidecars::adapt_service(fields, service);
+    follow_sidecar(fields, service);
     if let Some(item) = fields.get_if_enabled("ports") {
         let ports = std::mem::take(&mut service.spec.endpoint.ports);
         if matches!(service.local.spec.network_mode, NetworkMode::Host | NetworkMode::None) {
@@ -134,4 +134,29 @@ fn selects_node(constraint: &Constraint) -> bool {
     let Some((key, _)) = constraint.split_once("==") else { return false };
     let key = key.trim().to_lowercase();
     matches!(key.as_str(), "node.id" | "node.hostname" | "node.ip") || key.contains(".labels.")
+}
+
+/// Makes a service wait for its sidecar, and reports the keys that only the sidecar can have.
+fn follow_sidecar(fields: &mut Fields, service: &mut Service) {
+    let Some(sidecar) = service.local.network_of.clone() else { return };
+    if let Some(item) = fields.get_unless_ignored("ports") {
+        item.error(format_args!("the service uses the network of {sidecar:?}: publish them there"));
+    }
+    for key in ["hostname", "domainname", "dns", "dns_search", "dns_opt", "extra_hosts"] {
+        fields.warn_if_set(
+            key,
+            &format!("the service uses the network of {sidecar:?}: set it there"),
+        );
+    }
+    // As in Docker Compose, an update of the sidecar also replaces this service.
+    let dependencies = &mut service.spec.depends_on;
+    match dependencies.iter_mut().find(|dependency| dependency.service == sidecar) {
+        Some(dependency) => {
+            dependency.restart = true;
+            dependency.required = true;
+        }
+        None => {
+            dependencies.push(Dependency { service: sidecar, restart: true, ..Default::default() });
+        }
+    }
 }

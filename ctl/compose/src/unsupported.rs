@@ -115,7 +115,7 @@ pub(crate) fn report(fields: &mut Fields) {
             fields.reject_unless(key, defaults, advice);
         }
     }
-    let has_sidecar = is_stack && crate::sidecars::is_requested(fields);
+    let has_sidecar = is_stack && names_sidecar(fields);
     if fields.item.context.is_compose_stack() {
         if !has_sidecar {
             let advice = format!("use host, bridge, none or service:SERVICE, or {ON_ONE_NODE}");
@@ -154,4 +154,10 @@ pub(crate) fn report(fields: &mut Fields) {
             }
         }
     }
+}
+
+/// Whether `network_mode` names a service.
+pub(crate) fn names_sidecar(fields: &mut Fields) -> bool {
+    let mode = fields.get("network_mode").and_then(|item| item.node.text());
+    mode.is_some_and(|mode| mode.starts_with("service:"))
 }

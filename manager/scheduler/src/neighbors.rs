@@ -55,7 +55,7 @@ pub fn neighbors<'s>(state: &'s State, stack: &str) -> Vec<Neighbor<'s>> {
     found
 }
 
-/// What a service can share.
+/// The things that a service can share.
 struct End<'s> {
     service: &'s Service,
     paths: Vec<NodePath>,

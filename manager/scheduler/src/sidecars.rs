@@ -13,7 +13,7 @@ use volumes::{Placement, Volumes};
 use crate::filter::{RejectionCounts, Requirements};
 use crate::load::{Loads, PlannedNode};
 
-/// What a sidecar demands of a task, or its guests of a sidecar.
+/// The demand of a sidecar on a task, or of its guests on a sidecar.
 pub(crate) enum Tie {
     Free,
     To(BTreeSet<NodeId>),

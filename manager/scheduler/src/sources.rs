@@ -20,7 +20,7 @@ use crate::load::Loads;
 use crate::neighbors::{Neighbor, Shared, neighbors};
 use crate::sets::Occupancy;
 
-/// What a deployment knows besides the state.
+/// The facts that a deployment has besides the state.
 #[derive(Debug)]
 pub struct Wishes<'a> {
     /// Whether the stack had no services before.

@@ -25,6 +25,7 @@ mod image;
 mod log;
 mod networks;
 mod secrets;
+mod sidecar;
 mod volumes;
 
 pub(crate) use self::image::{image_volumes, pull_images};
@@ -40,7 +41,7 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     // After the devices, which can set variables that the log option `env` selects.
     &log::Log,
     &networks::Networks,
-    &crate::sidecars::SidecarNetwork,
+    &sidecar::SidecarNetwork,
     // Last, because a plugin can take minutes to mount, which a later failure would repeat.
     &volumes::Volumes,
 ];

@@ -25,8 +25,6 @@ use types::stack::STACK_LABEL;
 use types::task::TaskCause;
 use types::{Task, TaskId};
 
-use crate::local_options::SharedNetwork;
-use crate::resources::{Preparation, Resource};
 use crate::shared::Shared;
 
 /// After this time, a guest reports that it waits, or gives up a node that its sidecar has left.
@@ -78,7 +76,7 @@ impl Sidecars {
     }
 
     /// The sidecar of a task, if its network is open.
-    fn find(&self, guest: &Task) -> Option<(TaskId, Container)> {
+    pub(crate) fn find(&self, guest: &Task) -> Option<(TaskId, Container)> {
         let candidates = self.0.borrow();
         let mut own = candidates.values().filter(|candidate| candidate.is_sidecar_of(guest));
         own.find_map(|candidate| Some((candidate.task.id, candidate.container.clone()?)))
@@ -101,7 +99,7 @@ impl Sidecars {
     }
 }
 
-fn waiting_error(sidecar: &str) -> Error {
+pub(crate) fn waiting_error(sidecar: &str) -> Error {
     Error::Temporary(format!("waiting for its sidecar {sidecar}"))
 }
 
@@ -133,31 +131,5 @@ impl Shared {
             tracing::warn!(task = %guest, %error, "failed to note the stop of a sidecar");
         }
         container.stop(record.stop_signal, record.grace()).await.map(drop).map_err(temporary)
-    }
-}
-
-/// The network of the sidecar, for a task that has one.
-pub(crate) struct SidecarNetwork;
-
-#[boxed::future]
-impl Resource for SidecarNetwork {
-    async fn acquire(&self, preparation: &mut Preparation) -> Result<(), Error> {
-        let task = &preparation.task;
-        let Some(name) = task.spec.sidecar() else { return Ok(()) };
-        let (id, container) =
-            preparation.shared.sidecars.find(task).ok_or_else(|| waiting_error(name))?;
-        let network = SharedNetwork::of(&container);
-        let hostname_file = network.etc.join("hostname");
-        let read = move || (container.init_process(), std::fs::read_to_string(hostname_file));
-        let (Ok(init), Ok(hostname)) = blocking(read).await else {
-            return Err(waiting_error(name));
-        };
-        let spec = &mut preparation.plan.spec;
-        network.apply(spec, task);
-        // The shared `/etc/hosts` only resolves the hostname of the sidecar.
-        hostname.trim_end().clone_into(&mut spec.hostname);
-        spec.network_owner = Some(init);
-        preparation.record.sidecar = Some(id);
-        Ok(())
     }
 }

@@ -19,6 +19,7 @@ pub mod files;
 pub mod fuzz;
 mod init;
 pub mod log;
+mod process;
 mod quota;
 mod rootfs;
 mod seccomp;

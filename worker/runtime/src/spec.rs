@@ -17,7 +17,7 @@ pub use types::container_spec::{DeviceKind, Relabel, SelinuxContext};
 use types::container_spec::{MASKED_PATHS, READONLY_PATHS};
 use types::seccomp::SeccompProfile;
 
-use crate::state::Process;
+use crate::process::Process;
 use crate::volume::VolumeMount;
 
 pub use device::{DeviceNode, DeviceRule, IoKind, IoLimit};

@@ -13,8 +13,8 @@ use types::volume_trash::Disposal;
 use types::{TaskId, Timestamp};
 
 use crate::Error;
+use crate::binds::ExportedPath;
 use crate::owner_record::OwnerRecord;
-use crate::paths::ExportedPath;
 use crate::reservation::{Purpose, Reservation};
 use crate::shadow::Shadow;
 use crate::shadow::cache::CachedShadow;
@@ -102,7 +102,7 @@ impl Export {
         let mut state = self.store.shared.lock();
         state.reserved.insert(name.clone(), Purpose::PausedExport);
         let may_write = |user: &User| {
-            let binds = |path: &ExportedPath| path.is_written_by(name, user);
+            let binds = |path: &ExportedPath| path.is_written_by(name, &user.binds);
             user.activity != Activity::Idle
                 && (user.volumes.contains(name) || self.exported_path.as_ref().is_some_and(binds))
         };

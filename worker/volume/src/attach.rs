@@ -24,7 +24,7 @@ use types::stack::STACK_LABEL;
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
-use crate::paths::Binds;
+use crate::binds::Binds;
 use crate::reservation::Purpose;
 use crate::store::{Activity, Shared, Unmounting, User, VolumeStore, name_for_task};
 use crate::volume::{NewVolume, Volume};

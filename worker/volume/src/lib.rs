@@ -25,6 +25,7 @@
 
 mod archives;
 mod attach;
+mod binds;
 mod collector;
 mod directory;
 mod docker;
@@ -51,11 +52,11 @@ pub use directory::size as directory_size;
 pub use docker::{Docker, DockerContainer, DockerData, DockerMount};
 pub use error::Error;
 pub use moves::{Incoming, Outgoing};
-pub use paths::{PathOutcome, StagedPaths, shadow_name};
+pub use paths::{PathOutcome, StagedPaths};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
 pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
 pub use saving::{Cost, Measurement, TrashCopy};
 pub use shadow::Shadow;
-pub use shadow::cache::CachedShadow;
+pub use shadow::cache::{CachedShadow, shadow_name};
 pub use store::VolumeStore;
 pub use volume::{NewVolume, Removed, Volume, VolumeSummary};

@@ -9,68 +9,18 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use files::failed_to;
-use sha2::{Digest as _, Sha256};
-use types::backup::{PathRefusal, bound_paths, overlap};
-use types::container_spec::clean_path;
-use types::volume_layout::data_binds;
+use types::backup::{PathRefusal, overlap};
 use types::{Task, TaskId};
 
+use crate::binds::{Binds, ExportedPath};
 use crate::reservation::{Purpose, Reservation};
 use crate::shadow::space::Usage;
 use crate::store::{Activity, User, VolumeStore};
-use crate::volume::{NewVolume, Volume, hexadecimal};
+use crate::volume::{NewVolume, Volume};
 use crate::{Error, Export};
 pub use restore::{PathOutcome, StagedPaths};
 
 const MOUNT_TABLE: &str = "/proc/self/mountinfo";
-
-/// The sources of the bind mounts of a container.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Binds {
-    all: BTreeSet<String>,
-    written: BTreeSet<String>,
-}
-
-impl Binds {
-    fn of(task: &Task) -> Self {
-        let container = &task.spec.container;
-        Self {
-            all: bound_paths(container).collect(),
-            written: data_binds(container).map(|mount| clean_path(&mount.source)).collect(),
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
-    }
-}
-
-/// The part of an [`Export`] that only a path has.
-#[derive(Debug)]
-pub(crate) struct ExportedPath {
-    /// It has no symbolic links.
-    pub(crate) resolved: PathBuf,
-    /// See [`VolumeStore::aliases`].
-    aliases: BTreeSet<String>,
-}
-
-impl ExportedPath {
-    /// Whether a container can write to the files of `path`.
-    pub(crate) fn is_written_by(&self, path: &str, user: &User) -> bool {
-        let mut written = user.binds.written.iter();
-        written.any(|source| overlap(source, path) || self.aliases.contains(source))
-    }
-}
-
-/// The name of the directory with the shadow of a volume or a path.
-#[must_use]
-pub fn shadow_name(name: &str) -> String {
-    if name.starts_with('/') {
-        format!("@{}", hexadecimal(&Sha256::digest(name)))
-    } else {
-        name.to_owned()
-    }
-}
 
 impl VolumeStore {
     /// Registers a new container as a user of the paths that it mounts, until [`Self::release`].

@@ -22,9 +22,9 @@ use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 use types::volume_move::MoveReport;
 use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
+use crate::binds::Binds;
 use crate::collector::Collector;
 use crate::directory::{self, Directory};
-use crate::paths::Binds;
 use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::Purpose;
 use crate::room::Room;

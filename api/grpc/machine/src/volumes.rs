@@ -105,8 +105,8 @@ async fn find_paths(
     if let Some(path) = request.paths.iter().find(|path| !path.starts_with('/')) {
         return Err(tonic::Status::invalid_argument(format!("{path:.70?} is no absolute path")));
     }
-    let found = api.find_paths(request.paths).await;
-    let found = found.map_err(|error| tonic::Status::failed_precondition(error.to_string()))?;
+    let result = api.find_paths(request.paths).await;
+    let found = result.map_err(|error| tonic::Status::failed_precondition(error.to_string()))?;
     Ok(wire::FindPathsResponse { found: Some((&found).into()) })
 }
 

@@ -1,4 +1,4 @@
-//! The node of a stack with Compose's rules, and what the machines have told about its paths.
+//! The node of a stack with Compose's rules, and the reports of the machines about its paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -18,7 +18,7 @@ use types::{ChangePlan, Node};
 use super::all_services;
 use super::files::StackName;
 use super::progress::WaitFlags;
-use super::survey::{Answer, ask};
+use super::survey::{Answer, find_paths};
 use crate::commands::service::Operation;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -120,7 +120,7 @@ impl Move {
         }
         let name = target.hostname();
         let asked = BTreeSet::from_iter(paths.iter().map(|moved| moved.path.clone()));
-        let on_target = match ask(connection, target, &asked).await {
+        let on_target = match find_paths(connection, target, &asked).await {
             Answer::Found(found) => Ok(found),
             Answer::TooOld => Err("run `swarmctl upgrade`".to_owned()),
             Answer::Failed(problem) => Err(problem),
@@ -132,7 +132,7 @@ impl Move {
         for node in
             nodes.iter().filter(|node| paths.iter().any(|moved| moved.node == node.id.as_str()))
         {
-            if let Answer::Found(found) = ask(connection, node, &asked).await {
+            if let Answer::Found(found) = find_paths(connection, node, &asked).await {
                 on_sources.insert(node.id.as_str(), found);
             }
         }

@@ -34,7 +34,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(30);
 const CONCURRENT_NODES_MAX: usize = 32;
 
-/// What the nodes have of the application of a new stack.
+/// The containers and data that the nodes have of the application of a new stack.
 #[derive(Default)]
 pub(super) struct Predecessors {
     /// Of the containers that `compose up` has created.
@@ -163,7 +163,7 @@ async fn machine(
         key: if is_ambiguous { node.id.to_string() } else { hostname.clone() },
         hostname,
         login: host.login(node, response.into_view()?.node.id)?,
-        swarmctl: crate::cli::program_for(host),
+        swarmctl: crate::cli::selection::program_for(host),
     })
 }
 

@@ -48,7 +48,7 @@ pub(super) async fn fill(
     let nodes = node::nodes(connection).await?;
     let paths = &paths;
     let requests =
-        nodes.iter().map(|node| async move { (node, ask(connection, node, paths).await) });
+        nodes.iter().map(|node| async move { (node, find_paths(connection, node, paths).await) });
     let mut answers = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
     let mut old = BTreeSet::new();
     while let Some((node, answer)) = answers.next().await {
@@ -67,7 +67,11 @@ pub(super) async fn fill(
     Ok(())
 }
 
-pub(super) async fn ask(connection: &Connection, node: &Node, paths: &BTreeSet<String>) -> Answer {
+pub(super) async fn find_paths(
+    connection: &Connection,
+    node: &Node,
+    paths: &BTreeSet<String>,
+) -> Answer {
     if node.status.state == NodeState::Down {
         return Answer::Failed("it is down".to_owned());
     }

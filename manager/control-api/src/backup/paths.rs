@@ -84,7 +84,7 @@ fn omissions(spec: &ServiceSpec) -> BTreeSet<String> {
             && !saved_mounts(&spec.task).any(|saved| saved == *mount)
     });
     let of_volumes = volumes.map(|mount| format!("{}: it is no local named volume", mount.target));
-    // Sockets and devices hold no data, so nobody expects them in a backup.
+    // Sockets and devices hold no data, so no one expects them in a backup.
     let paths = spec.written_paths().filter(|path| is_data_path(path) || path == "/");
     let of_paths =
         paths.filter(|path| !spec.accounts_for(path)).map(|path| match PathRefusal::of(&path) {

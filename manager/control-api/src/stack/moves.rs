@@ -13,7 +13,7 @@ use volumes::hostname;
 use super::home::separations;
 use crate::{ControlApi, Error, key};
 
-/// What has yet to reach the target.
+/// The parts of a stack that have yet to reach the target.
 #[derive(Clone, Debug)]
 pub struct StackMovePlan {
     pub to: NodeId,

@@ -19,12 +19,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use tokio_util::sync::CancellationToken;
 
 use super::Mirror;
 use super::space::{Space, Usage};
 use crate::room::poll;
-use crate::{Error, VolumeStore, shadow_name};
+use crate::volume::hexadecimal;
+use crate::{Error, VolumeStore};
 
 /// The time in which a backup must return a recalled shadow.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -290,5 +292,15 @@ impl VolumeStore {
             self.shared.directory.discard_shadow(&name)?;
         }
         Ok(())
+    }
+}
+
+/// The name of the directory with the shadow of a volume or a path.
+#[must_use]
+pub fn shadow_name(name: &str) -> String {
+    if name.starts_with('/') {
+        format!("@{}", hexadecimal(&Sha256::digest(name)))
+    } else {
+        name.to_owned()
     }
 }

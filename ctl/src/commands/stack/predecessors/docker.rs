@@ -20,7 +20,7 @@ use types::{ServiceSpec, StackSpec};
 
 const SLOT: &str = "{{.Task.Slot}}";
 
-/// What a new stack mounts.
+/// The mounts of a new stack.
 #[derive(Clone)]
 pub(super) struct Mounts {
     stack: String,
@@ -40,7 +40,7 @@ pub(super) struct Machine {
     pub(super) swarmctl: String,
 }
 
-/// What the user has to do on one node.
+/// The user's steps on one node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Handover {
     /// The warning and the commands. Empty if the stack can start.

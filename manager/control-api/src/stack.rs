@@ -37,6 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{Action, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Commit;
+use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
 use types::stack::FileNotes;
 use types::stack::builds::BuildRecord;
@@ -173,7 +174,7 @@ impl ControlApi {
     }
 
     /// Removes all objects of a stack. Its networks are removed later, when no task uses them. With
-    /// `waits`, returns only after its tasks and networks are gone.
+    /// `waits`, returns only after its tasks and networks are gone, or only wait for nodes that are down.
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
         let dry_run = false;
         let fill_draft = |draft: &mut Draft<'_>| {
@@ -183,15 +184,15 @@ impl ControlApi {
             sequence::warn_of_interruptions(draft);
             Ok(())
         };
-        let (plan, ids) =
+        let (mut plan, ids) =
             self.change_stack(name, dry_run, Recording::WithServices, fill_draft).await?;
         if waits {
-            let still_exists = |state: &State, id: ObjectId| match id {
-                ObjectId::Service(service) => state.tasks_of_service(service).next().is_some(),
-                _ => state.object(id).is_some(),
-            };
-            let is_gone = |state: &State| !ids.iter().any(|id| still_exists(state, *id));
-            self.wait_until_found(|state| is_gone(state).then_some(())).await;
+            for node in self.wait_until_found(|state| nodes_left_to_clean(state, &ids)).await {
+                plan.warnings.push(format!(
+                    "node {node} is down: the stack's tasks on it, and their networks, are only \
+                     removed when it returns or is removed"
+                ));
+            }
         }
         Ok(plan)
     }
@@ -292,6 +293,29 @@ fn check_accepted(risks: &[Risk], accepted: &[Risk]) -> Result<(), Error> {
             risk.problem
         )))
     })
+}
+
+/// The hostnames of the nodes that are down, and whose tasks keep these removed objects from being
+/// gone. `None` while anything else keeps them.
+fn nodes_left_to_clean(state: &State, ids: &[ObjectId]) -> Option<BTreeSet<String>> {
+    let mut tasks = vec![];
+    for id in ids {
+        match *id {
+            ObjectId::Service(service) => tasks.extend(state.tasks_of_service(service)),
+            _ if state.object(*id).is_none() => {}
+            ObjectId::Network(network) => {
+                let mut users = state.allocations().tasks_on(network).peekable();
+                users.peek()?;
+                tasks.extend(users.filter_map(|task| state.task(task)));
+            }
+            _ => return None,
+        }
+    }
+    let nodes = tasks.iter().map(|task| {
+        let node = state.node(task.node_id?)?;
+        (node.status.state == NodeState::Down).then(|| node.hostname())
+    });
+    nodes.collect()
 }
 
 #[cfg(test)]

@@ -183,3 +183,23 @@ async fn prune_and_removal_keep_objects_of_others() {
     assert_eq!(removed.warnings.len(), 3);
     assert_eq!(stored_objects(), before_removal);
 }
+
+#[tokio::test]
+async fn removal_does_not_wait_for_a_node_that_is_down() {
+    let fixture = Fixture::manager_with_workers(1).await;
+    deploy(&fixture, shop(&fixture, "a", "1")).await;
+    let db = stored_service(&fixture, "shop_db");
+    let task = fixture.add_task(1, &db, "n2", TaskState::Running).await;
+    let state = fixture.store.state();
+    let network = state.network_by_name("shop_back").unwrap().id;
+    let mut attached = types::Task::clone(state.task(task).unwrap());
+    attached.attachments =
+        vec![types::network::NetworkAttachment { network, addresses: vec![], aliases: vec![] }];
+    let ids = [ObjectId::Service(attached.service_id), ObjectId::Network(network)];
+    fixture.commit(Action::Update(attached.into())).await;
+    assert_eq!(nodes_left_to_clean(&fixture.store.state(), &ids), None);
+
+    fixture.set_node_state("n2", NodeState::Down).await;
+    let warnings = fixture.api.remove_stack("shop", WAIT).await.unwrap().warnings;
+    assert!(warnings.iter().any(|text| text.starts_with("node n2 is down")), "{warnings:?}");
+}

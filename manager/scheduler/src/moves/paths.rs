@@ -79,9 +79,17 @@ pub(super) fn node_of_neighbors(
 
 /// Fails if the target cannot restore the paths, or if a service could not follow them.
 pub(super) fn check(state: &State, moving: &VolumeMove) -> Result<(), String> {
-    let Some(restore) = moving.restore.as_ref().filter(|restore| !restore.paths.is_empty()) else {
+    let Some(restore) = &moving.restore else { return Ok(()) };
+    // The task would still wait for its node, and then find that its volumes have left it.
+    if restore.kind == RestoreKind::Failover
+        && let Some(service) = restore.subject.service.and_then(|id| state.service(id))
+        && let Some(path) = Volumes::new(state).bind_outside(service, moving.to)
+    {
+        return Err(format!("{path} keeps it on its node"));
+    }
+    if restore.paths.is_empty() {
         return Ok(());
-    };
+    }
     if !state.node(moving.to).is_some_and(|node| supports(node, BACKUP_PATHS_LEVEL)) {
         let name = hostname(state, moving.to);
         return Err(format!("node {name} cannot restore absolute paths: upgrade it"));

@@ -95,3 +95,22 @@ fn restore_only_takes_paths_that_its_service_writes() {
         assert!(error.contains(expected), "{paths}: {error}");
     }
 }
+
+#[test]
+fn failover_leaves_the_volumes_of_a_service_that_a_path_ties_to_its_node() {
+    for (sources, expected) in [("db", None), ("db /srv/a", Some("/srv/a keeps it on its node"))] {
+        let mut world = world(&[sources]);
+        world.edit_node(1, |node| node.status.state = NodeState::Down);
+        let request = RestoreRequest {
+            subject: world.task(2).backup_subject(),
+            snapshot: "",
+            origin: None,
+            to: None,
+            kind: RestoreKind::Failover,
+            repeats_migrations: true,
+            paths: &[],
+        };
+        let planned = plan_restore(&world.state, &request, 1, Timestamp::from_secs(NOW_SECS));
+        assert_eq!(planned.err().as_deref(), expected, "{sources}");
+    }
+}

@@ -121,7 +121,7 @@ fn read(context: &mut Context) -> Option<Project> {
         }
     }
     if let Some(schedule) = schedule {
-        stack_settings::schedule_backups(&mut project, &schedule);
+        stack_settings::schedule_backups(context, &mut project, &schedule);
     }
     project.used_files = content_files::used_files(context, &project);
     Some(project)

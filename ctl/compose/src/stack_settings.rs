@@ -10,15 +10,19 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use types::ServiceSpec;
+use types::backup::PathRefusal;
 use types::container_spec::MountKind;
 use types::dependency::DependencyCondition;
 use types::network::{Protocol, PublishedPort};
 use types::route::Route;
 use types::service::labels::{self, BACKUP, BACKUP_IF_UNNAMED};
 use types::task::RestartCondition;
+use types::volume_layout::is_data_path;
 
+use crate::context::Context;
 use crate::fields::{Fields, Item, closest_key};
 use crate::node::Node;
+use crate::problem::Origin;
 use crate::project::Project;
 use crate::service::Service;
 
@@ -34,8 +38,14 @@ pub(crate) fn are_in(value: &Node) -> bool {
     value.map().is_some_and(|map| map.iter().any(|(key, _)| is_setting(key)))
 }
 
+/// The setting `backup`.
+pub(crate) struct Schedule {
+    text: String,
+    origin: Origin,
+}
+
 /// Gives the services their routes, and returns the schedule for [`schedule_backups`].
-pub(crate) fn read(root: &mut Fields, services: &mut [Service]) -> Option<String> {
+pub(crate) fn read(root: &mut Fields, services: &mut [Service]) -> Option<Schedule> {
     if root.item.context.is_local() {
         return None;
     }
@@ -43,8 +53,9 @@ pub(crate) fn read(root: &mut Fields, services: &mut [Service]) -> Option<String
     add_routes(&fields.items_or_text("route"), services);
     let schedule =
         fields.parse("backup", |text| labels::check(BACKUP, text).map(|()| text.trim().to_owned()));
+    let origin = fields.item.origin();
     fields.report_unknown_keys();
-    schedule.filter(|text| !text.is_empty())
+    schedule.filter(|text| !text.is_empty()).map(|text| Schedule { text, origin })
 }
 
 fn add_routes(items: &[Item], services: &mut [Service]) {
@@ -126,7 +137,7 @@ fn index_of(name: &str, services: &[Service]) -> Result<usize, String> {
 
 /// Gives the schedule to enough services that all written data is saved. Those with the most data
 /// come first, so that a snapshot has as much as possible from one moment.
-pub(crate) fn schedule_backups(project: &mut Project, schedule: &str) {
+pub(crate) fn schedule_backups(context: &Context, project: &mut Project, schedule: &Schedule) {
     let specs =
         Vec::from_iter(project.services.iter().map(|service| project.service_spec(service)));
     let dependencies = specs.iter().flat_map(|spec| &spec.depends_on);
@@ -152,7 +163,17 @@ pub(crate) fn schedule_backups(project: &mut Project, schedule: &str) {
     candidates
         .sort_by_key(|(index, data)| (may_end(*index), Reverse(data.len()), &specs[*index].name));
     for (index, data) in candidates {
-        let label = if !data.is_subset(&saved) {
+        let has_unsaved_data = !data.is_subset(&saved);
+        // The managers only name what the services with a schedule omit.
+        let paths = specs[index].written_paths().filter(|_| !has_unsaved_data);
+        for path in paths.filter(|path| is_data_path(path) || path == "/") {
+            if let Some(reason) = PathRefusal::of(&path) {
+                let name = &project.services[index].name;
+                let message = format!("the backups omit {path} of service {name:?}: {reason}");
+                context.warning_at(&schedule.origin, message);
+            }
+        }
+        let label = if has_unsaved_data {
             BACKUP
         } else if project.is_compose_stack() {
             BACKUP_IF_UNNAMED
@@ -162,7 +183,7 @@ pub(crate) fn schedule_backups(project: &mut Project, schedule: &str) {
         if !may_end(index) {
             saved.extend(data);
         }
-        project.services[index].spec.labels.insert(label.to_owned(), schedule.to_owned());
+        project.services[index].spec.labels.insert(label.to_owned(), schedule.text.clone());
     }
 }
 

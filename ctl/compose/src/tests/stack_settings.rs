@@ -93,3 +93,17 @@ fn schedule_goes_to_enough_services_for_all_written_data() {
         assert_eq!(Vec::from_iter(labels).join(" "), expected, "{services}");
     }
 }
+
+#[test]
+fn path_that_no_backup_can_have_is_named() {
+    for (mount, expected) in [
+        ("/:/host", Some("omit / of service \"a\": it is the root")),
+        ("/var/lib/swarmd:/state", Some("the swarm's own state")),
+        ("/:/host:ro", None),
+        ("/var/run/docker.sock:/socket", None),
+    ] {
+        let files = source(&format!("a: {{<<: *i, volumes: ['{mount}']}}"), "{backup: every=1h}");
+        let warnings = crate::Errors(files.load(COMPOSE_STACK).unwrap().warnings).to_string();
+        assert_eq!(warnings.contains(expected.unwrap_or("omit")), expected.is_some(), "{warnings}");
+    }
+}

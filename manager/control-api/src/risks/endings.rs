@@ -10,6 +10,7 @@ use risks::{Ending, Table, admits};
 use store::{Action, State};
 use types::node::{Availability, NodeState};
 use types::risk::{Risk, RiskKind};
+use types::stack::STACK_LABEL;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, Service, ServiceId};
 
@@ -63,11 +64,22 @@ impl ControlApi {
         let Some(moving) = open.find(|moving| moving.id == id) else { return vec![] };
         let model = volumes::Volumes::new(&state);
         let users = moving.volumes.iter().flat_map(|name| model.needs(name, moving.from));
-        let services = users.map(|(service, _)| service.id).collect();
+        let services: BTreeSet<_> = users.map(|(service, _)| service.id).collect();
         let source = state.node(moving.from).filter(|_| moving.from != moving.to);
         let ending = source.map_or(Ending::Plain, |node| Ending::Departure(node));
         let mut risks = self.risks_of_ending(&state, &services, ending);
         risks.retain(|risk| !is_restored(risk, moving));
+        // Without a restored path, no service follows that its paths or devices tie to the source.
+        if moving.restore.as_ref().is_some_and(|restore| restore.paths.is_empty()) {
+            for service in services.iter().filter_map(|id| state.service(*id)) {
+                let Some(path) = source.and(model.bind_outside(service, moving.to)) else {
+                    continue;
+                };
+                let name = &service.spec.name;
+                risks.retain(|risk| risk.kind != RiskKind::LeftData || risk.service != *name);
+                risks.push(stays_behind(&state, service, path, moving));
+            }
+        }
         risks
     }
 
@@ -105,6 +117,27 @@ impl ControlApi {
 fn is_restored(risk: &Risk, moving: &VolumeMove) -> bool {
     risk.kind == RiskKind::LeftData
         && moving.replaced_paths().any(|restored| Path::new(&risk.subject).starts_with(restored))
+}
+
+/// A restore takes the volumes of a service to a node on which it cannot start yet.
+fn stays_behind(state: &State, service: &Service, path: String, moving: &VolumeMove) -> Risk {
+    let [source, target] = [moving.from, moving.to].map(|id| volumes::hostname(state, id));
+    let name = service.spec.name.clone();
+    let stack = service.spec.labels.get(STACK_LABEL).map_or("STACK", String::as_str);
+    Risk {
+        kind: RiskKind::LeftData,
+        problem: format!(
+            "service {name} will not start on node {target} yet, because the restore leaves {path} \
+             on node {source}"
+        ),
+        remedy: format!(
+            "give node {target} its paths and devices, and run `swarmctl stack move {stack} --to \
+             {target}`"
+        ),
+        service: name,
+        subject: path,
+        nodes: vec![],
+    }
 }
 
 /// The services with a task on a node, or with data in one of its paths.

@@ -1,5 +1,6 @@
 //! Tests of the writes that end tasks without a new spec, and of the notes about bind mounts.
 
+use types::backup::{Restore, RestoreKind, Subject};
 use types::node::Availability;
 use types::secret::{ConfigReference, ContentSpec};
 use types::volume_move::{MovePhase, VolumeMove};
@@ -80,6 +81,21 @@ async fn label_for_a_second_node_unties_a_bind_mount() {
     assert_eq!(node_risks(&fixture, "n2", label).await, "UnkeptData /srv");
 }
 
+fn move_to(to: &str) -> VolumeMove {
+    VolumeMove {
+        id: 1,
+        volumes: ["old".to_owned()].into(),
+        from: node_id("n1"),
+        to: node_id(to),
+        phase: MovePhase::Copying,
+        pending: BTreeSet::new(),
+        tasks: BTreeSet::new(),
+        error: String::new(),
+        changed_at: Timestamp::default(),
+        restore: None,
+    }
+}
+
 #[tokio::test]
 async fn move_names_the_data_that_it_does_not_carry() {
     for (words, to, expected) in [
@@ -90,18 +106,7 @@ async fn move_names_the_data_that_it_does_not_carry() {
     ] {
         let fixture = swarm_with_database(words).await;
         let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
-        cluster.volume_moves.push(VolumeMove {
-            id: 1,
-            volumes: ["old".to_owned()].into(),
-            from: node_id("n1"),
-            to: node_id(to),
-            phase: MovePhase::Copying,
-            pending: BTreeSet::new(),
-            tasks: BTreeSet::new(),
-            error: String::new(),
-            changed_at: Timestamp::default(),
-            restore: None,
-        });
+        cluster.volume_moves.push(move_to(to));
         fixture.commit(Action::Update(cluster.into())).await;
         assert_eq!(summary(&fixture.api.risks_of_move(1)), expected, "{words} {to}");
     }
@@ -172,4 +177,32 @@ async fn note_of_a_bind_mount_ends_when_a_successor_runs() {
         let paths = state.node(node_id("n1")).unwrap().used_paths().iter();
         assert_eq!(Vec::from_iter(paths.map(|path| path.layout.service.as_str())), expected);
     }
+}
+
+#[tokio::test]
+async fn restore_without_paths_says_that_a_tied_service_waits() {
+    let fixture = swarm().await;
+    let created = fixture.api.create_service(spec("db", "old:/e /srv:/d")).await.unwrap();
+    let mut service = Service::clone(&created.service);
+    Arc::make_mut(&mut service.spec.task).compose = Some(types::stack::ComposeOptions::default());
+    let subject = Subject { service: Some(service.id), slot: 1 };
+    fixture.commit(Action::Update(service.into())).await;
+    start(&fixture, "db").await;
+    let restore = Restore {
+        subject,
+        service_name: "db".to_owned(),
+        snapshot: String::new(),
+        volumes: vec![],
+        kind: RestoreKind::SwitchedOff,
+        origin: None,
+        repeats_migrations: false,
+        migrations: vec![],
+        paths: BTreeSet::new(),
+    };
+    let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
+    cluster.volume_moves.push(VolumeMove { restore: Some(restore), ..move_to("n2") });
+    fixture.commit(Action::Update(cluster.into())).await;
+    let risks = fixture.api.risks_of_move(1);
+    assert_eq!(summary(&risks), BIND);
+    assert!(risks[0].problem.contains("will not start on node n2"), "{risks:?}");
 }

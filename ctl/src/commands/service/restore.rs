@@ -15,6 +15,7 @@ use ctl_client::output::{self, human};
 use ctl_local::volume::mv;
 use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
 use proto::convert::MoveView;
+use proto::daemon::FindPathsRequest;
 use tokio::time::Instant;
 use types::backup::BackupView;
 use types::stack::STACK_LABEL;
@@ -26,6 +27,7 @@ use crate::commands::backup::ls;
 
 /// A restored task can wait for something that only the user can provide, such as another restore.
 const START_WAIT_MAX: Duration = Duration::from_mins(1);
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Restore the volumes and paths of a service from its backup
@@ -223,10 +225,37 @@ impl Restore {
         if self.snapshot.is_none() && self.from_service.is_none() {
             output::warnings(fallback_warning(&earlier, &view).as_slice());
         }
-        self.describe(view)
+        let inner_copies = self.inner_copies(connection, &view.volume_move).await;
+        self.describe(view, inner_copies.as_ref())
     }
 
-    fn describe(&self, view: MoveView) -> Result<VolumeMove, Error> {
+    /// The name of the files that a restore leaves beside a path, or with an empty one, inside of it.
+    fn copy_of(&self, path: &str, id: u64) -> String {
+        if self.copy { restored_name(path, id) } else { old_copy_name(path, id) }
+    }
+
+    /// The paths that have their copy inside, because they are mount points. `None` if the node does
+    /// not answer.
+    async fn inner_copies(
+        &self,
+        connection: &Connection,
+        volume_move: &VolumeMove,
+    ) -> Option<BTreeSet<String>> {
+        let paths = &volume_move.restore.as_ref().filter(|own| !own.paths.is_empty())?.paths;
+        let inner = |path: &String| format!("{path}/{}", self.copy_of("", volume_move.id));
+        let request = FindPathsRequest { paths: paths.iter().map(inner).collect() };
+        let node = connection.on_node(volume_move.to.as_str());
+        let volumes = node.volumes().ok()?;
+        let answer = tokio::time::timeout(ANSWER_WAIT_MAX, volumes.find_paths(request)).await;
+        let found = answer.ok()?.ok()?.found.unwrap_or_default().paths;
+        Some(paths.iter().filter(|path| found.contains_key(&inner(path))).cloned().collect())
+    }
+
+    fn describe(
+        &self,
+        view: MoveView,
+        inner_copies: Option<&BTreeSet<String>>,
+    ) -> Result<VolumeMove, Error> {
         let MoveView { volume_move, from: source, to: target, report, .. } = view;
         let name = volume_move
             .restore
@@ -257,13 +286,17 @@ impl Restore {
             output::line(volume)?;
         }
         for path in volume_move.restore.iter().flat_map(|restore| &restore.paths) {
+            let inner = format!("{path}/{}", self.copy_of("", volume_move.id));
+            if inner_copies.is_none() {
+                output::note(format!("if {path} is a mount point, its copy is {inner}"));
+            }
+            let is_inner = inner_copies.is_some_and(|paths| paths.contains(path));
+            let copy = if is_inner { inner } else { self.copy_of(path, volume_move.id) };
             if self.copy {
-                output::line(restored_name(path, volume_move.id))?;
+                output::line(copy)?;
             } else {
-                let old = old_copy_name(path, volume_move.id);
                 output::note(format!(
-                    "if node {target} had files at {path}, it keeps them as {old}, or inside \
-                     a mount point"
+                    "if node {target} had files at {path}, it keeps them as {copy}"
                 ));
                 output::line(path)?;
             }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::path::Path;
+use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
@@ -17,6 +18,9 @@ use types::{Service, Task, TaskState, Timestamp};
 use super::since::Changes;
 use super::{Restore, lost_slots};
 use crate::commands::backup::ls;
+
+/// The longest delay of a restore for a listing that only improves its notes.
+const LISTING_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// A value of `--rename-volume`.
 #[derive(Clone, Debug)]
@@ -59,7 +63,7 @@ impl Restore {
         let mut changes = Changes::default();
         if let Some(snapshot) = chosen.as_ref().filter(|_| !self.copy) {
             // The data may be needed urgently, so a failure here does not prevent the restore.
-            match Box::pin(Changes::since(connection, &service, snapshot)).await {
+            match Box::pin(changes_since(connection, &service, number, snapshot)).await {
                 Ok(found) => changes = found,
                 Err(error) => output::note(format!(
                     "warning: failed to find the changes since the snapshot: {error}"
@@ -156,6 +160,29 @@ struct Slot {
     service: Service,
     number: u64,
     is_running: bool,
+}
+
+/// The changes that a snapshot lacks. If only its time is known, the repository may have a newer one:
+/// managers that were restored themselves do not know the last backups.
+async fn changes_since(
+    connection: &Connection,
+    service: &Service,
+    slot: u64,
+    snapshot: &Snapshot,
+) -> Result<Changes, Error> {
+    let changes = Changes::since(connection, service, snapshot).await?;
+    if !snapshot.id.is_empty() || changes.is_empty() {
+        return Ok(changes);
+    }
+    let listing = ls::snapshots(connection, &service.spec.name);
+    // The node of the task may reach a repository that this manager does not.
+    let Ok(Ok(snapshots)) = tokio::time::timeout(LISTING_WAIT_MAX, listing).await else {
+        return Ok(changes);
+    };
+    match select(&snapshots, slot, "") {
+        Some(newest) => Changes::since(connection, service, newest).await,
+        None => Ok(changes),
+    }
 }
 
 /// The time of the snapshot that the node will select, as far as the managers know it.

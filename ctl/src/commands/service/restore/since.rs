@@ -73,6 +73,10 @@ impl Changes {
         })
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.deployments.is_empty() && self.secrets.is_empty() && self.migrations.is_empty()
+    }
+
     /// The sentences for the user, before the restore begins.
     pub(super) fn lines(&self, repeats_migrations: bool) -> Vec<String> {
         let subject = &self.subject;

@@ -147,10 +147,17 @@ impl Move {
             }
         }
         if !missing.is_empty() {
+            let has_writer = paths
+                .iter()
+                .any(|moved| moved.is_written && on_sources.contains_key(moved.node.as_str()));
+            let stop = if has_writer {
+                "stop the services that write there with `swarmctl service scale SERVICE=0`, "
+            } else {
+                ""
+            };
             return Err(Error::Failed(format!(
-                "nothing was moved, because node {name} lacks {}: stop the services that write \
-                 there with `swarmctl service scale SERVICE=0`, copy the files with their owners or \
-                 attach the device, and repeat the command",
+                "nothing was moved, because node {name} lacks {}: {stop}copy the files with their \
+                 owners or attach the device, and repeat the command",
                 Vec::from_iter(missing).join(", ")
             )));
         }

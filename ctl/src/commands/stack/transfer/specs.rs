@@ -24,6 +24,8 @@ pub(in super::super) fn verdicts(
 ) -> Vec<FileVerdict> {
     let private = PrivateFiles::of(project);
     let directory = project.directory.canonicalize().ok();
+    let working_dir = std::env::current_dir().ok();
+    let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
     let mut verdicts: Vec<FileVerdict> = vec![];
     for UsedFile { local, role } in &project.used_files {
         let is_deployed = match role {
@@ -40,7 +42,9 @@ pub(in super::super) fn verdicts(
         };
         let shown = local.strip_prefix(&project.directory).map(|rest| Path::new(".").join(rest));
         let real = local.canonicalize().ok().zip(directory.as_ref());
-        let is_outside = real.as_ref().is_none_or(|(file, directory)| !file.starts_with(directory));
+        let is_outside = real.as_ref().is_none_or(|(file, directory)| {
+            !belongs_to_project(file, directory, working_dir.as_deref(), home.as_deref())
+        });
         let name = match (shown, real) {
             (Ok(link), Some((target, _))) if is_outside => {
                 with_target(&link.to_string_lossy(), &target)
@@ -62,6 +66,20 @@ pub(in super::super) fn verdicts(
         }
     }
     verdicts
+}
+
+/// Repositories often keep the Compose file in a subdirectory, and `.env` at their top, where the user
+/// runs the command. All paths are without symbolic links.
+fn belongs_to_project(
+    file: &Path,
+    project: &Path,
+    working_dir: Option<&Path>,
+    home: Option<&Path>,
+) -> bool {
+    let is_top =
+        |dir: &Path| project.starts_with(dir) && home.is_none_or(|home| !home.starts_with(dir));
+    file.starts_with(project)
+        || working_dir.is_some_and(|dir| is_top(dir) && file == dir.join(".env"))
 }
 
 fn adds_content(object: &ObjectPlan, config: &str) -> bool {
@@ -90,4 +108,27 @@ fn entries_in<'a>(role: &'a FileRole, services: &[ServiceSpec]) -> BTreeSet<&'a 
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_env_file_of_the_working_directory_extends_the_project() {
+        for (file, working_dir, expected) in [
+            ("/home/a/app/docker/vars", "/tmp", true),
+            ("/home/a/app/.env", "/home/a/app", true),
+            ("/home/a/app/.env", "/home/a/app/docker", false),
+            ("/home/a/app/key", "/home/a/app", false),
+            ("/home/a/app/other/.env", "/home/a/app", false),
+            ("/home/a/.env", "/home/a", false),
+            ("/srv/.env", "/srv", false),
+        ] {
+            let [project, home] = ["/home/a/app/docker", "/home/a"].map(Path::new);
+            let found =
+                belongs_to_project(file.as_ref(), project, Some(working_dir.as_ref()), Some(home));
+            assert_eq!(found, expected, "{file} from {working_dir}");
+        }
+    }
 }

@@ -92,7 +92,7 @@ mod tests {
         };
         let rules = read("deploy/prometheus/alerts.yml");
         let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-        let page = read("docs/reference/findings.md");
+        let page = read("docs/howto/troubleshooting.md");
         let mut explained = vec![];
         for row in page.lines().filter(|line| line.starts_with("| `Swarm")) {
             let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
@@ -101,6 +101,6 @@ mod tests {
             assert!(has_finding || (check == "none" && !remark.is_empty()), "{row}");
             explained.push(alert);
         }
-        assert_eq!(explained, Vec::from_iter(alerts), "the table in docs/reference/findings.md");
+        assert_eq!(explained, Vec::from_iter(alerts), "the table in docs/howto/troubleshooting.md");
     }
 }

@@ -86,7 +86,7 @@ pub(super) const ELECTION: Limit = Limit {
 /// From the last crash of a task until its finding is no longer an error. No error lasts longer.
 pub(super) const CRASH_ERROR: Limit = Limit {
     time: Duration::from_mins(5),
-    page: "reference/findings.md",
+    page: "howto/troubleshooting.md",
     sentence: "The finding is an error for 5 minutes after the last crash",
 };
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use harness::image::write_image;
 use harness::layer::LayerFiles;
 use harness::pages::{Step, steps};
+use harness::playground::LAPTOP;
 use harness::{HostOptions, Lab, Node, Probe, Signal, run, wait_until};
 use serde_json::json;
 
@@ -39,9 +40,12 @@ fn shell(lab: &Lab, node: &Node, script: &str) -> std::process::Output {
 fn follow_page(lab: &Lab, section: &str) -> String {
     let mut transcript = String::new();
     for Step { machine, command, .. } in steps(section) {
-        // The service of these tests is in no stack.
-        let command =
-            command.replace("shop_web", "web").replace("rollback shop", "service rollback web");
+        // The service of these tests is in no stack, and the manager also plays the laptop.
+        let command = command
+            .replace("shop_web", "web")
+            .replace("rollback shop", "service rollback web")
+            .replace("deploy", "service update --network-rm backend --network-add backend-2 web");
+        let machine = if machine == LAPTOP { 0 } else { machine };
         let output = shell(lab, lab.node(machine), &command);
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         transcript += &format!("machine-{}# {command}\n{text}", machine + 1);

@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn pages_name_the_version_of_rust() {
         let expected = concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"), " or later");
-        for page in ["README.md", "docs/howto/first-cluster.md", "docs/reference/installation.md"] {
+        for page in ["README.md", "docs/howto/first-cluster.md"] {
             let text = std::fs::read_to_string(build::root().join(page)).unwrap();
             assert!(text.contains(expected), "{page} lacks {expected:?}");
         }

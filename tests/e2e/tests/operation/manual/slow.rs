@@ -36,7 +36,7 @@ fn wordpress_moves_in_from_docker_survives_its_node_and_can_go_back() {
 
 #[test]
 fn pages_that_lose_a_node_work_without_pauses() {
-    for page in ["tutorial.md", MOVE_IN, "howto/volumes.md", "howto/backup.md"] {
+    for page in ["tutorial.md", MOVE_IN, "howto/volumes.md", "howto/restore.md"] {
         follow(&pages::directory().join(page), Mode::Paste).unwrap();
     }
 }

@@ -1,5 +1,5 @@
 //! PostgreSQL under load loses its node, and then the swarm loses all machines. The commands are
-//! those of `docs/howto/backup.md`.
+//! those of `docs/howto/backup.md` and `docs/howto/restore.md`.
 
 use std::path::Path;
 
@@ -8,6 +8,7 @@ use harness::applications::{self, Packages};
 use harness::authority::Authority;
 use harness::backups::Storage;
 use harness::pages::steps;
+use harness::playground::LAPTOP;
 use harness::site::Site;
 use harness::{Finished, Lab, Node, wait_ok, wait_until};
 
@@ -56,10 +57,11 @@ fn transactions(manager: &Node) -> u64 {
     run_client(manager, &format!("psql -Atc '{query}'")).trim().parse().expect("the balances agree")
 }
 
-/// Runs a section of the page, with the addresses and files of the test.
+/// Runs a section of a page, with the addresses and files of the test. The first manager stands in
+/// for the laptop.
 fn follow(lab: &Lab, storage: &Storage, section: &str) {
-    for step in steps(&format!("backup.md#{section}")) {
-        let node = lab.node(step.machine);
+    for step in steps(section) {
+        let node = lab.node(if step.machine == LAPTOP { 0 } else { step.machine });
         let swarmctl =
             format!("{} -H unix://{} ", lab.programs().swarmctl.display(), node.socket().display());
         let command = step
@@ -105,22 +107,23 @@ fn postgres_and_its_swarm_return_after_the_loss_of_all_machines() {
 
     let load = client_script("pgbench --no-vacuum --client 2 --rate 100 --time 3000");
     lab.node(0).ctl(&["exec", "--detach", "shop_client.1", "sh", "-c", &load]).unwrap();
-    follow(&lab, &storage, "Set up backups");
+    follow(&lab, &storage, "backup.md#Set up the storage");
+    lab.node(0).run("service update --backup every=1h shop_db");
     wait_until("transactions", || Ok(transactions(lab.node(0)) > 100));
     let confirmed = transactions(lab.node(0));
-    follow(&lab, &storage, "Check them");
+    follow(&lab, &storage, "backup.md#Check the backups");
     let lost = lab.node(0).tasks("shop_db").unwrap()[0].node[1..].parse::<usize>().unwrap() - 1;
     lab.node_mut(lost).power_off();
     lab.node(0).wait_output("node ls --format {{.Status}}", "Down");
-    follow(&lab, &storage, "Restore a service");
+    follow(&lab, &storage, "restore.md#Restore a service");
     let restored = transactions(lab.node(0));
     assert!(restored >= confirmed, "{restored} of {confirmed} transactions");
 
     // Debian's restic is another program than the one that has saved the volume.
-    follow(&lab, &storage, "Read a backup without swarmctl");
+    follow(&lab, &storage, "restore.md#Read a backup without swarmctl");
     assert!(storage.dir.join("restored/volumes/shop_data/postgres/PG_VERSION").exists());
 
-    follow(&lab, &storage, "Check them");
+    follow(&lab, &storage, "backup.md#Check the backups");
     for index in 0..3 {
         lab.node_mut(index).power_off();
     }
@@ -130,7 +133,7 @@ fn postgres_and_its_swarm_return_after_the_loss_of_all_machines() {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    follow(&lab, &storage, "If all machines are lost");
+    follow(&lab, &storage, "restore.md#If all machines are lost");
     let manager = lab.node(3);
     assert_eq!(transactions(manager), restored);
     run_client(manager, "pg_amcheck --install-missing --heapallindexed");

@@ -6,6 +6,8 @@ use regex_lite::Regex;
 
 /// Stands for omitted lines, or for omitted text within a line.
 pub(super) const OMISSION: &str = "...";
+/// The end of a line that asks a question.
+pub(super) const QUESTION: &str = "[y/N]";
 
 /// The parts of a line that differ between runs, and their replacements. The order matters.
 static VARYING: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
@@ -60,6 +62,13 @@ pub(super) fn matches(shown: &[String], output: &[String], do_numbers_vary: bool
         remaining.remove(index);
     }
     remaining.is_empty() || shown.iter().any(|line| line == OMISSION)
+}
+
+/// Whether the output asks more questions than the page shows. An omission does not stand for a
+/// question, because the reader has to answer it.
+pub(super) fn hides_question(shown: &[String], output: &[String]) -> bool {
+    let count = |lines: &[String]| lines.iter().filter(|line| line.ends_with(QUESTION)).count();
+    count(output) > count(shown)
 }
 
 fn line_matches(pattern: &str, line: &str) -> bool {
@@ -140,6 +149,23 @@ mod tests {
             assert_eq!(matches(&lines(shown), &lines(output), false), is_match, "{shown:?}");
         }
         assert!(matches(&lines("92 version 1"), &lines("95 version 1"), true));
+    }
+
+    #[test]
+    fn omission_does_not_stand_for_a_question() {
+        let lines = |text: &str| -> Vec<String> { text.lines().map(str::to_owned).collect() };
+        let asked_once = "This will remove web. Continue? [y/N]\ny\nweb";
+        let asked_twice = format!("{asked_once}\n{asked_once}");
+        for (shown, output, is_hidden) in [
+            ("...", "web", false),
+            ("...", asked_once, true),
+            ("This will remove ...\n...", asked_once, true),
+            ("This will ... Continue? [y/N]\n...", asked_once, false),
+            ("This will ... Continue? [y/N]\n...", &asked_twice, true),
+        ] {
+            assert!(matches(&lines(shown), &lines(output), false), "{shown:?}");
+            assert_eq!(hides_question(&lines(shown), &lines(output)), is_hidden, "{shown:?}");
+        }
     }
 
     #[test]

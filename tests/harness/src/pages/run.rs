@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use test_machine::TIMEOUT;
 
-use super::output::{OMISSION, matches, render};
+use super::output::{OMISSION, QUESTION, hides_question, matches, render};
 use super::{Page, Step};
 use crate::playground::Playground;
 
@@ -111,7 +111,11 @@ fn run_step(
         }
         let has_code = is_interrupted
             || expected_code.map_or(code == "0", |text| text.split(' ').any(|word| word == code));
-        let is_done = is_glance || has_code && is_shown(&output);
+        let is_surprise = !step.is_hidden && hides_question(&shown, &output);
+        if is_surprise && !may_write {
+            bail!("asks a question that the page does not show:\n{}", output.join("\n"));
+        }
+        let is_done = is_glance || has_code && is_shown(&output) && !is_surprise;
         let is_new = may_write && has_code && shown.is_empty();
         if !is_done && !is_new && (is_reading || is_condition) && !is_late() {
             std::thread::sleep(REPEAT_INTERVAL);
@@ -169,7 +173,7 @@ fn run_command(
         }
         if start.elapsed() > 2 * TIMEOUT {
             bail!("still runs, and has printed:\n{}", output.join("\n"));
-        } else if text.trim_end().ends_with("[y/N]") && text.len() > answered_length {
+        } else if text.trim_end().ends_with(QUESTION) && text.len() > answered_length {
             answered_length = text.len();
             input.write_all(if command.contains("  # answer no") { b"n\n" } else { b"y\n" })?;
         } else if interrupted_output.is_none() && must_stop(&output) {

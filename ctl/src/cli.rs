@@ -35,7 +35,7 @@ pub(crate) type Cli = Program<Command>;
 #[command(
     name = "swarmctl",
     version = this_process::version(),
-    disable_help_subcommand = true,
+    mut_subcommands(|command| command.disable_help_subcommand(true)),
     // As in Docker, the last value of a repeated flag counts.
     args_override_self = true,
     after_help = "Examples:
@@ -48,8 +48,7 @@ pub(crate) type Cli = Program<Command>;
 Exit codes: 0 success, 1 daemon or cluster error, 2 usage error, 130 interrupted"
 )]
 pub(crate) struct Program<C: Subcommand> {
-    /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST] [default: that of
-    /// the current context]
+    /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
     /// Context to use [env: SWARM_CONTEXT] [default: the current context]
@@ -368,6 +367,17 @@ mod tests {
                     Some("Rollback") => &["rollback_"],
                     Some("Releases and scaling") => &["update_", "autoscale_", "rebalance_"],
                     Some("Backups") => &["backup_"],
+                    Some("Routes") => &["acme_", "route_"],
+                    Some("Notifications") => &["notify_", "heartbeat_", "name_"],
+                    Some("Signed images") => &["trusted_key_", "verify_"],
+                    Some("Lost nodes") => &["dispatcher_", "replace_", "disconnect_"],
+                    Some("History") => &["log_", "task_history_", "snapshot_"],
+                    Some("Certificates and keys") => {
+                        &["cert_", "external_ca_", "autolock_", "rotate_"]
+                    }
+                    Some("Certificates by DNS") => {
+                        &["provider_", "secret_", "image_", "domain_", "resolvers_"]
+                    }
                     Some("Schedule") => &["schedule_"],
                     Some(heading) => panic!("add the flags of heading {heading} to this test"),
                 };

@@ -9,7 +9,7 @@ use ctl_client::error::NOT_EXECUTED;
 use ctl_client::flags::parse::boolean;
 use ctl_local::container::TopCommand;
 
-use crate::cli::groups::with_command_groups;
+use crate::cli::groups::{with_all_commands, with_main_commands};
 use crate::cli::{Cli, Program, hints};
 
 /// Parses the arguments of this process. On errors, prints the reason and exits.
@@ -35,8 +35,13 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // Clap returns help as an error. It is rendered again from the unchanged flags, so that
             // it shows booleans without a value.
-            let plain = with_command_groups(Cli::command()).try_get_matches_from(arguments);
+            let plain = with_main_commands(Cli::command()).try_get_matches_from(arguments);
             plain.err().filter(|help| help.kind() == error.kind()).unwrap_or(error)
+        }
+        // Clap's command `help` only knows the names of commands.
+        ErrorKind::InvalidSubcommand if arguments.ends_with(&["help".into(), "all".into()]) => {
+            let help = with_all_commands(Cli::command()).try_get_matches_from(["swarmctl", "-h"]);
+            help.err().unwrap_or(error)
         }
         _ => with_advice(error, arguments),
     })
@@ -273,11 +278,37 @@ mod tests {
         check(&Cli::command());
     }
 
+    fn help_of(line: &str) -> String {
+        let help = parse_line(line).unwrap_err();
+        assert_eq!(help.exit_code(), 0, "{line}: {help}");
+        help.to_string()
+    }
+
     #[test]
-    fn help_starts_with_the_common_commands() {
-        for line in ["swarmctl", "swarmctl -h", "swarmctl --help"] {
-            let help = parse_from(&split(line)).unwrap_err().to_string();
-            assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  init "), "{line}: {help}");
+    fn help_fits_one_screen() {
+        let help = help_of("--help");
+        assert!(help.contains("<COMMAND>\n\nApplications:\n  deploy "), "{help}");
+        assert_eq!(help_of("-h"), help);
+        assert_eq!(help_of("help"), help);
+        assert_eq!(parse_from(&split("swarmctl")).unwrap_err().to_string(), help);
+        // The width of the terminal on which the tests run must not count.
+        let screen = with_main_commands(Cli::command()).term_width(100).render_help().to_string();
+        assert!(screen.lines().count() <= 45, "{screen}");
+    }
+
+    #[test]
+    fn help_all_lists_each_command_and_help_explains_it() {
+        let all = help_of("help all");
+        assert_eq!(help_of("--context lab help all"), all);
+        for command in Cli::command().get_subcommands() {
+            let name = command.get_name();
+            assert!(all.contains(&format!("\n  {name} ")), "{name}: {all}");
+        }
+        for name in ["run", "backup", "service update", "stack deploy"] {
+            assert_eq!(help_of(&format!("help {name}")), help_of(&format!("{name} --help")));
+        }
+        for line in ["help nonsense", "help run web", "help service all"] {
+            assert_eq!(parse_line(line).unwrap_err().exit_code(), 2, "{line}");
         }
     }
 

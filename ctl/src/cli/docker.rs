@@ -118,13 +118,14 @@ impl Docker {
         let host = self.host.iter().map(|host| format!("--host={host}"));
         let context = self.context.iter().map(|name| format!("--context={name}"));
         let mut arguments: Vec<OsString> = host.chain(context).map(OsString::from).collect();
-        // `docker help TOPIC` and a bare `docker` both become `--help`.
-        let needs_help = self.help || self.command.first().is_none_or(|first| first == "help");
+        let needs_help = self.help || self.command.first().is_some_and(|first| first == "help");
         let command = match self.command.as_slice() {
             [first, topic @ ..] if first == "help" => topic,
             whole => whole,
         };
-        let (translated, rest): (&[&str], _) = match command {
+        let (translated, rest): (&[&str], &[OsString]) = match command {
+            // The short help of `swarmctl` omits most of Docker's commands.
+            [] => (&["help", "all"], &[]),
             // Unlike Docker, `swarmctl system prune --all` can delete named volumes.
             [name, verb, rest @ ..] if name == "system" && verb == "prune" => {
                 (&["system", "prune", "--keep-named-volumes"], rest)
@@ -141,7 +142,7 @@ impl Docker {
         };
         arguments.extend(translated.iter().copied().map(OsString::from));
         arguments.extend_from_slice(rest);
-        if needs_help {
+        if needs_help && !command.is_empty() {
             arguments.push("--help".into());
         }
         arguments

@@ -1,10 +1,26 @@
-//! The headings under which `swarmctl --help` lists the commands.
+//! The lists of commands: one screen for `swarmctl --help`, and all for `swarmctl help all`.
 
 use clap::Command;
 
-/// Each heading with its commands, separated by spaces; a test checks these names. The man pages
-/// recognize a heading by its last word, `Commands`.
-const GROUPS: [(&str, &str); 6] = [
+/// A heading with its commands, separated by spaces. Tests check these names.
+type Group = (&'static str, &'static str);
+
+/// The commands with which the manual runs an application.
+const MAIN_GROUPS: [Group; 3] = [
+    ("Applications", "deploy rollback stack service logs exec secret route volume backup"),
+    ("Machines", "init node upgrade update client context restore"),
+    ("Health", "overview doctor dashboard events"),
+];
+
+const MAIN_AFTER_HELP: &str = "Examples:
+  swarmctl init ssh://root@203.0.113.1   Install swarm on a server
+  swarmctl deploy                        Deploy the compose.yaml of this directory
+
+Docker's commands, such as `run`, `ps` and `build`, work too.
+`swarmctl help all` lists all commands, and `swarmctl help COMMAND` explains one.";
+
+/// All commands. The man pages recognize a heading by its last word, `Commands`.
+const GROUPS: [Group; 6] = [
     ("Common Commands", "init node deploy rollback overview dashboard logs exec service stack"),
     (
         "Management Commands",
@@ -27,12 +43,20 @@ const GROUPS: [(&str, &str); 6] = [
     ("Diagnostic Commands", "completion debug docker-check doctor events info inspect version"),
 ];
 
+pub(crate) fn with_main_commands(program: Command) -> Command {
+    with_groups(program, &MAIN_GROUPS).after_help(MAIN_AFTER_HELP)
+}
+
+pub(crate) fn with_all_commands(program: Command) -> Command {
+    with_groups(program, &GROUPS)
+}
+
 /// Replaces the help text of the program, because clap lists all commands under one heading.
-pub(crate) fn with_command_groups(program: Command) -> Command {
+fn with_groups(program: Command, groups: &[Group]) -> Command {
     let style = *program.get_styles().get_header();
     // Names in braces are placeholders of clap. `{style}` starts a style, and `{style:#}` ends it.
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
-    for (heading, names) in GROUPS {
+    for &(heading, names) in groups {
         let list = render_commands(&program, names);
         template += &format!("{style}{heading}:{style:#}\n{list}\n");
     }
@@ -59,6 +83,14 @@ mod tests {
 
     use super::*;
     use crate::cli::Cli;
+
+    #[test]
+    fn main_commands_exist() {
+        let program = Cli::command();
+        for name in MAIN_GROUPS.iter().flat_map(|(_, names)| names.split(' ')) {
+            assert!(program.find_subcommand(name).is_some(), "{name}");
+        }
+    }
 
     #[test]
     fn every_command_is_in_one_group() {

@@ -3,8 +3,10 @@
 //! `missing`. Creating a container warns "no swap". Starting one with a number as its name fails
 //! with that exit code.
 
+use std::process::{Command, Stdio};
+
 use crate::daemon::Daemon;
-use crate::{FAILURE, USAGE_ERROR, fails, ok, run, stderr_of, stdout_of};
+use crate::{FAILURE, TIMEOUT_SECONDS, USAGE_ERROR, fails, ok, run, stderr_of, stdout_of};
 
 /// The exit code of `run` if it fails before the container starts, as in Docker.
 const RUN_FAILED: i32 = 125;
@@ -58,6 +60,34 @@ fn lists_show_running_containers_by_default() {
         found.sort_unstable();
         assert_eq!(found, names, "{line}");
     }
+}
+
+#[test]
+fn list_of_one_node_names_the_command_for_the_swarm_only_on_a_terminal() {
+    if let Err(error) = Command::new("script").arg("--version").output() {
+        return test_machine::missing(&format!("needs the script program: {error}"));
+    }
+    let daemon = Daemon::start();
+    let on_terminal = |line: &str| {
+        let program = env!("CARGO_BIN_EXE_swarmctl");
+        let command = format!("timeout {TIMEOUT_SECONDS} {program} {line}");
+        let mut script = Command::new("script");
+        script.args(["-qec", &command, "/dev/null"]).env("SWARMCTL_HOST", daemon.host());
+        let output = script.stdin(Stdio::null()).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        stdout_of(&output)
+    };
+    // The command omits the note if the daemon is slow, as it can be on a busy machine.
+    let note =
+        "Note: this shows only one node. For the whole swarm, run `swarmctl ps -a --all-nodes`.";
+    assert!((0..20).any(|_| on_terminal("ps -a").contains(note)));
+    for line in ["ps | cat", "ps 2> /dev/null"] {
+        let shown = on_terminal(line);
+        assert!(shown.contains("web") && !shown.contains("Note"), "{line}: {shown}");
+    }
+    assert_eq!(stderr_of(&run(&daemon, "ps")), "");
+    ok(&daemon, "node rm --force n2");
+    assert!(!on_terminal("ps").contains("Note"));
 }
 
 #[test]

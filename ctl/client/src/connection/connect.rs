@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use proto::backups::backups_client::BackupsClient;
 use proto::builds::builds_client::BuildsClient;
 use proto::containers::containers_client::ContainersClient;
+use proto::control::ListNodesRequest;
 use proto::control::control_client::ControlClient;
 use proto::daemon::GetStatusRequest;
 use proto::daemon::daemon_client::DaemonClient;
@@ -304,6 +305,12 @@ impl Connection {
             ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
         ControlClient::new(rpc::Channel::new(InterceptedService::new(channel, Traced)))
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// The number of nodes in the manager's own state. It needs no leader, and prints no warning.
+    pub(crate) async fn node_count(&self) -> Result<usize, Error> {
+        let control = ControlClient::new(self.channel_to(Target::new(proto::STALE_KEY, "true")?));
+        Ok(control.list_nodes(ListNodesRequest::default()).await?.into_views()?.len())
     }
 
     /// The same connection, on which a manager may answer from its own, possibly stale, state.

@@ -1,5 +1,7 @@
 //! `--node` and `--all-nodes` of commands for containers, images, volumes and disk space.
 
+mod scope;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -10,7 +12,7 @@ use types::Node;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::format::{Column, Row, shown};
-use crate::output::natural;
+use crate::output::{self, natural};
 
 /// Maximum number of nodes that are queried at the same time.
 const CONCURRENT_NODES_MAX: usize = 32;
@@ -74,8 +76,12 @@ impl NodesFlags {
     ) -> Result<(), Error> {
         let connection = self.single.connect(host).await?;
         if !self.all_nodes {
-            let rows = Box::pin(read(&connection)).await?;
-            return print(&columns, rows);
+            let list = async { print(&columns, Box::pin(read(&connection)).await?) };
+            if connection.node().is_some() {
+                return list.await;
+            }
+            let (printed, note) = tokio::join!(list, Box::pin(scope::note(&connection)));
+            return printed.map(|()| note.into_iter().for_each(output::note));
         }
         connection.check_reaches_nodes().await?;
         let all_nodes = nodes(&connection).await?;

@@ -141,9 +141,9 @@ fn command_lines_are_translated() {
         ("-H ssh://m1 ps", "--host=ssh://m1 ps"),
         ("-c lab ps", "--context=lab ps"),
         ("run -v /a:/b -h x -c 2 web -- --help", "run -v /a:/b -h x -c 2 web -- --help"),
-        ("", "--help"),
-        ("--help", "--help"),
-        ("help", "--help"),
+        ("", "help all"),
+        ("--help", "help all"),
+        ("help", "help all"),
         ("help update", "container update --help"),
     ] {
         assert_eq!(translated(&parse(line)), expected, "{line}");

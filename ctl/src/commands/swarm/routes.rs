@@ -19,6 +19,7 @@ const LEGO_IMAGE: &str = "goacme/lego:v5";
 const LEGO_4_IMAGE: &str = "goacme/lego:v4";
 
 #[derive(Args, Debug, Default, PartialEq)]
+#[command(next_help_heading = "Routes")]
 pub(super) struct RouteFlags {
     /// Get certificates for routes from this authority, and accept its terms: letsencrypt,
     /// letsencrypt-staging, the URL of an ACME directory, or off
@@ -27,8 +28,6 @@ pub(super) struct RouteFlags {
     /// Trust this root certificate for the URL of --acme
     #[arg(long, value_name = "FILE", requires = "acme", value_parser = read_root)]
     acme_root: Option<String>,
-    #[command(flatten)]
-    dns: DnsFlags,
     /// Ports on which proxies accept HTTP and HTTPS (default 80,443)
     #[arg(long, value_name = "HTTP,HTTPS", value_parser = parse_ports)]
     route_ports: Option<(u16, u16)>,
@@ -38,9 +37,12 @@ pub(super) struct RouteFlags {
     /// Replace the addresses whose X-Forwarded headers are kept; empty removes them
     #[arg(long, value_name = "CIDR", value_parser = parse_subnets)]
     route_trusted_proxy: Vec<Vec<IpNet>>,
+    #[command(flatten)]
+    dns: DnsFlags,
 }
 
 #[derive(Args, Debug, Default, PartialEq)]
+#[command(next_help_heading = "Certificates by DNS")]
 struct DnsFlags {
     /// Get certificates for routes with tls=dns through this DNS provider of lego, or off. Each
     /// --acme-dns option orders a test certificate first

@@ -8,6 +8,7 @@ use ctl_client::flags::signing_keys;
 use types::trust::{InvalidScope, Scope, TrustedKey};
 
 #[derive(Args, Debug)]
+#[command(next_help_heading = "Signed images")]
 pub(super) struct TrustedKeyFlags {
     /// Trust a public key: tasks only run signed images of this registry or repository [default: all images]
     #[arg(long, value_name = "[SCOPE=]FILE", value_parser = parse_scoped_key)]

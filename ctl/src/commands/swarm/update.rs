@@ -22,7 +22,7 @@ use crate::commands::route;
 
 const NAME_LETTERS_MAX: usize = 64;
 
-/// Update the swarm
+/// Change the settings of the swarm
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl update --cert-expiry 720h         Applies at the next renewal
@@ -35,55 +35,69 @@ const NAME_LETTERS_MAX: usize = 64;
   swarmctl update --trusted-key registry.example.com/team=team.pub
   swarmctl update --task-history-limit 2")]
 pub(crate) struct Update {
-    /// Validity period for node certificates
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    cert_expiry: Option<Duration>,
-    /// Replace the external CAs, as protocol=cfssl,url=https://...[,cacert=FILE][,profile=NAME]
-    #[arg(long, value_name = "SPEC", value_parser = super::ca::parse_external_ca)]
-    external_ca: Vec<ExternalCa>,
-    /// Dispatcher heartbeat period
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    dispatcher_heartbeat: Option<Duration>,
-    /// Time before replacements start for the tasks of an unreachable node, at most --disconnect-grace.
-    /// Jobs, global services and tasks with lasting data or a fixed node wait for the grace
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    replace_after: Option<Duration>,
-    /// Time before an unreachable node is down and loses its tasks
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    disconnect_grace: Option<Duration>,
-    /// Number of log entries between Raft snapshots
-    #[arg(long, value_name = "NUMBER")]
-    snapshot_interval: Option<u64>,
-    /// Task history limit per slot, including the running task; negative keeps all
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
-    task_history_limit: Option<i64>,
-    /// Time for which nodes keep the logs of removed tasks, from 0 to 365d. It is 7d in a new swarm
-    #[arg(long, value_name = "DURATION", value_parser = parse_log_retention)]
-    log_retention: Option<Duration>,
-    /// Change the manager autolocking setting
-    #[arg(long, value_name = "true|false", hide_possible_values = true)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    autolock: Option<bool>,
-    /// Rotate the keys that encrypt Raft logs and snapshots
-    #[arg(long)]
-    rotate_data_keys: bool,
+    #[command(flatten)]
+    routes: RouteFlags,
+    /// Secret with the URL of a webhook that receives problems and releases, or "" for none
+    #[arg(long, value_name = "SECRET")]
+    #[arg(help_heading = "Notifications")]
+    notify_secret: Option<String>,
+    /// Secret with a URL that the leader requests each minute while it can notify, or "" for none
+    #[arg(long, value_name = "SECRET")]
+    #[arg(help_heading = "Notifications")]
+    heartbeat_secret: Option<String>,
+    /// Name of the swarm in notifications, or "" for none
+    #[arg(long, value_parser = parse_name)]
+    #[arg(help_heading = "Notifications")]
+    name: Option<String>,
     #[command(flatten)]
     trusted_keys: TrustedKeyFlags,
     /// Apply the trusted keys also to containers without a service, and to the images of builds
     #[arg(long, value_name = "true|false", hide_possible_values = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Signed images")]
     verify_local_images: Option<bool>,
-    /// Secret with the URL of a webhook that receives problems and releases, or "" for none
-    #[arg(long, value_name = "SECRET")]
-    notify_secret: Option<String>,
-    /// Secret with a URL that the leader requests each minute while it can notify, or "" for none
-    #[arg(long, value_name = "SECRET")]
-    heartbeat_secret: Option<String>,
-    /// Name of the swarm in notifications, or "" for none
-    #[arg(long, value_parser = parse_name)]
-    name: Option<String>,
-    #[command(flatten)]
-    routes: RouteFlags,
+    /// Dispatcher heartbeat period
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(help_heading = "Lost nodes")]
+    dispatcher_heartbeat: Option<Duration>,
+    /// Time before replacements start for the tasks of an unreachable node, at most --disconnect-grace.
+    /// Jobs, global services and tasks with lasting data or a fixed node wait for the grace
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(help_heading = "Lost nodes")]
+    replace_after: Option<Duration>,
+    /// Time before an unreachable node is down and loses its tasks
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(help_heading = "Lost nodes")]
+    disconnect_grace: Option<Duration>,
+    /// Time for which nodes keep the logs of removed tasks, from 0 to 365d. It is 7d in a new swarm
+    #[arg(long, value_name = "DURATION", value_parser = parse_log_retention)]
+    #[arg(help_heading = "History")]
+    log_retention: Option<Duration>,
+    /// Task history limit per slot, including the running task; negative keeps all
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    #[arg(help_heading = "History")]
+    task_history_limit: Option<i64>,
+    /// Number of log entries between Raft snapshots
+    #[arg(long, value_name = "NUMBER")]
+    #[arg(help_heading = "History")]
+    snapshot_interval: Option<u64>,
+    /// Validity period for node certificates
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(help_heading = "Certificates and keys")]
+    cert_expiry: Option<Duration>,
+    /// Replace the external CAs, as protocol=cfssl,url=https://...[,cacert=FILE][,profile=NAME]
+    #[arg(long, value_name = "SPEC", value_parser = super::ca::parse_external_ca)]
+    #[arg(help_heading = "Certificates and keys")]
+    external_ca: Vec<ExternalCa>,
+    /// Change the manager autolocking setting
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Certificates and keys")]
+    autolock: Option<bool>,
+    /// Rotate the keys that encrypt Raft logs and snapshots
+    #[arg(long)]
+    #[arg(help_heading = "Certificates and keys")]
+    rotate_data_keys: bool,
 }
 
 impl Update {

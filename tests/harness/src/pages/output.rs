@@ -8,6 +8,8 @@ use regex_lite::Regex;
 pub(super) const OMISSION: &str = "...";
 /// The end of a line that asks a question.
 pub(super) const QUESTION: &str = "[y/N]";
+/// The start of a note that `swarmctl` omits if the daemon is slow, so a page need not show it.
+const OPTIONAL_NOTE: &str = "Note: this shows only one node.";
 
 /// The parts of a line that differ between runs, and their replacements. The order matters.
 static VARYING: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
@@ -48,7 +50,8 @@ fn normalize(line: &str, do_numbers_vary: bool) -> String {
 /// an omission. The order does not count, because tasks start and report in parallel.
 pub(super) fn matches(shown: &[String], output: &[String], do_numbers_vary: bool) -> bool {
     let normalize_all = |lines: &[String]| -> Vec<String> {
-        let filled = lines.iter().filter(|line| !line.trim().is_empty());
+        let filled =
+            lines.iter().filter(|line| !line.trim().is_empty() && !line.starts_with(OPTIONAL_NOTE));
         filled.map(|line| normalize(line, do_numbers_vary)).collect()
     };
     let mut shown = normalize_all(shown);
@@ -141,6 +144,7 @@ mod tests {
             ("a\na", "a", false),
             ("a", "a\nb", false),
             ("", "a", false),
+            ("a", "a\nNote: this shows only one node. For the whole swarm", true),
             ("a\n...", "a\nb", true),
             ("a\n...", "b", false),
             ("a ... c\na b c", "a b c\na x y c", true),

@@ -5,7 +5,7 @@
 //! the last commit, and entries are sorted. Programs do not depend on the directory of the sources.
 
 mod deb;
-mod help;
+pub(crate) mod help;
 mod options;
 mod probe;
 mod quick;

@@ -3,6 +3,7 @@
 //! The pages are written for reading in the repository, so mdBook gets a copy of them in the same
 //! layout. A link to another file or directory, such as an example, would be dead in the site. The
 //! copy therefore has a page `PATH.md` that shows the content, and the link leads to that page.
+//! The reference of commands is not in the repository, and is generated into the copy.
 
 mod links;
 
@@ -14,6 +15,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 
 use crate::build::{self, root};
+use crate::dist::help::reference;
 use crate::dist::{self, tree};
 use crate::tidy;
 
@@ -21,6 +23,9 @@ const MDBOOK_VERSION: &str = "0.5.2";
 
 /// The table of contents, from which mdBook makes the sidebar.
 const SUMMARY: &str = "docs/SUMMARY.md";
+
+/// The heading in it below which the reference of commands is listed.
+const REFERENCE_HEADING: &str = "\n# Reference\n\n";
 
 /// The directory of the site, in `target` and in the archive of a release.
 const SITE_DIR: &str = "manual";
@@ -102,6 +107,9 @@ fn copy_pages(source: &Path) -> Result<Vec<String>> {
         });
         write(&source.join(page), &text)?;
     }
+    ensure!(summary.contains(REFERENCE_HEADING), "{SUMMARY} must have {REFERENCE_HEADING:?}");
+    let commands = write_commands(source)?;
+    summary = summary.replace(REFERENCE_HEADING, &format!("{REFERENCE_HEADING}{commands}"));
     summary += "\n# Files\n\n";
     for path in &linked {
         if is_image(path) {
@@ -122,6 +130,22 @@ fn copy_pages(source: &Path) -> Result<Vec<String>> {
         }
     }
     Ok(problems)
+}
+
+/// Writes the reference of commands, and returns its entries for the table of contents.
+fn write_commands(source: &Path) -> Result<String> {
+    let programs = match std::env::var_os(build::BIN_DIR_VAR) {
+        Some(directory) => directory.into(),
+        None => build::programs()?,
+    };
+    let mut entries = format!("- [Commands](docs/reference/{})\n", reference::INDEX);
+    for (page, text) in reference::generate(&programs)? {
+        write(&source.join("docs/reference").join(&page), &text)?;
+        if let Some(group) = page.strip_prefix("commands/") {
+            writeln!(entries, "  - [{}](docs/reference/{page})", group.trim_end_matches(".md"))?;
+        }
+    }
+    Ok(entries)
 }
 
 /// A page that shows a file of the repository, or all text files below a directory.

@@ -20,6 +20,7 @@ mod guarantees;
 mod incremental;
 mod lints;
 mod macos;
+mod manual;
 mod packages;
 mod record;
 mod recording;
@@ -89,8 +90,9 @@ Usage: cargo xtask COMMAND
   rules           The same without clippy, in seconds
   audit           Check the licenses and security advisories of dependencies; installs cargo-deny
   fix             Format the code, apply clippy's suggestions, generate code from .proto files
-  docs            Build the manual as a site in target/manual, and check its links. Installs mdBook
-                  in target unless it is on the PATH
+  docs            Build the manual as a site in target/manual, and check its links. Builds the
+                  programs, whose help becomes the reference of commands. Installs mdBook in target
+                  unless it is on the PATH
   dist            Build the programs for a release and pack them in target/dist, beside a swarmctl
                   that installs them
                     x86_64 aarch64 Build for one or both of these architectures [default: that of

@@ -8,7 +8,9 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::guarantees::{Tests, in_backticks};
-use crate::{architecture, build, circles, features, released, story, style, versions, wording};
+use crate::{
+    architecture, build, circles, features, manual, released, story, style, versions, wording,
+};
 
 const FILE_LINES_MAX: usize = 600;
 
@@ -69,6 +71,11 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         let text = std::fs::read_to_string(&file)?;
         wording::check(&relative_name(&file), &text, &mut errors);
     }
+    for file in files(root, manual::NAMING_FILES)? {
+        let text = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
+        manual::check_paths(root, &relative_name(&file), &text, &mut errors);
+    }
+    manual::check_budget(&files(root, manual::USERS_PAGES)?, &mut errors)?;
     for file in files(root, &[])? {
         check_size(&relative_name(&file), file.metadata()?.len(), &mut errors);
     }

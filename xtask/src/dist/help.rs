@@ -1,10 +1,9 @@
-//! Converts the help texts of the programs to man pages and to the daemon's configuration file. A
-//! test in `reference` also compares them with the reference page, or rewrites that page.
+//! Converts the help texts of the programs to man pages and to the daemon's configuration file.
+//! `reference` converts them to pages of the manual.
 //!
 //! It parses the output of `--help`, so that the programs need no code that only packaging uses.
 
-#[cfg(test)]
-mod reference;
+pub(crate) mod reference;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -43,12 +42,24 @@ pub(super) struct Section {
 
 impl Help {
     /// Runs a program to get the help text of one of its commands.
-    fn of(mut program: Command, subcommand: &[String]) -> Result<Self> {
+    fn of(program: &impl Fn() -> Result<Command>, subcommand: &[String]) -> Result<Self> {
         // `-h` selects the short help of a program. Subcommands have only one help text, and need
         // `--help` because `swarmctl run -h` sets the hostname.
         let flag = if subcommand.is_empty() { "-h" } else { "--help" };
-        let output = super::output(program.args(subcommand).arg(flag))?;
-        Self::parse(&output).with_context(|| format!("{program:?}"))
+        let mut command = program()?;
+        let mut output = super::output(command.args(subcommand).arg(flag))?;
+        // A help that only lists the main commands names the one that lists all.
+        if subcommand.is_empty() && output.contains(" help all`") {
+            output = super::output(program()?.args(["help", "all"]))?;
+        }
+        Self::parse(&output).with_context(|| format!("{command:?}"))
+    }
+
+    /// The help texts of a program and all its commands, each with the words that select it.
+    fn of_all_commands(program: &impl Fn() -> Result<Command>) -> Result<Vec<(Vec<String>, Self)>> {
+        let mut all = Self::with_subcommands(program, &[])?;
+        Self::add_unlisted(&mut all, |words| Self::of(program, words))?;
+        Ok(all)
     }
 
     /// The help texts of a command and all commands below it, each with the words that select it.
@@ -56,7 +67,7 @@ impl Help {
         program: &impl Fn() -> Result<Command>,
         words: &[String],
     ) -> Result<Vec<(Vec<String>, Self)>> {
-        let help = Self::of(program()?, words)?;
+        let help = Self::of(program, words)?;
         let names: Vec<String> = help.commands().map(str::to_owned).collect();
         let mut all = vec![(words.to_vec(), help)];
         for name in names {
@@ -197,9 +208,7 @@ pub(super) fn man_pages(
 ) -> Result<Vec<(String, String)>> {
     let program_name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
-    let mut all = Help::with_subcommands(&|| release.help_command(program), &[])?;
-    Help::add_unlisted(&mut all, |words| Help::of(release.help_command(program)?, words))?;
-    for (mut words, help) in all {
+    for (mut words, help) in Help::of_all_commands(&|| release.help_command(program))? {
         words.insert(0, program_name.display().to_string());
         let name = words.join("-");
         pages.push((format!("{name}.{man_section}"), help.man_page(&name, man_section, date)));
@@ -209,7 +218,7 @@ pub(super) fn man_pages(
 
 /// Creates the daemon's configuration file. It lists the options that have only a long form.
 pub(super) fn daemon_options(release: &Release, program: &Path) -> Result<String> {
-    let help = Help::of(release.help_command(program)?, &[])?;
+    let help = Help::of(&|| release.help_command(program), &[])?;
     let mut file = String::from(
         "# Options of the swarm daemon. Restart the service after a change: containers keep running.\n\
          SWARMD_OPTIONS=\"\"\n\n# Available options:\n",

@@ -1,82 +1,45 @@
-//! Writes and checks the reference of commands from the help texts: `docs/reference/commands.md`
-//! is the index, and each group of commands has a page. Also checks `compose.md`.
+//! Converts the help texts to the reference of commands, which only the site of the manual has.
+//! `commands.md` is the index, and each group of commands has a page.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::Command;
 
+use anyhow::Result;
+
 use super::{Help, NOTES, Section};
-use crate::build::{BIN_DIR_VAR, root};
-use crate::dist::{remove_dir_if_exists, tree};
 
-const DIRECTORY: &str = "docs/reference";
-
-const INDEX: &str = "commands.md";
-
-const REWRITE_COMMAND: &str = "SWARM_WRITE_DOCS=1 cargo xtask test -p xtask reference_page";
+pub(crate) const INDEX: &str = "commands.md";
 
 /// A help text with the words of its command, starting with the name of the program.
 type Topic = (Vec<String>, Help);
 
-#[test]
-fn reference_page_contains_all_commands() {
+/// The text of each page by its relative path. `programs` is the directory of the built programs.
+pub(crate) fn generate(programs: &Path) -> Result<BTreeMap<String, String>> {
     let mut topics = Vec::new();
     for name in ["swarmctl", "swarmd"] {
-        for (mut words, help) in Help::with_subcommands(&|| Ok(program(name)), &[]).unwrap() {
+        for (mut words, help) in Help::of_all_commands(&|| Ok(program(programs, name)))? {
             words.insert(0, name.to_owned());
             topics.push((words, help));
         }
     }
-    let pages = pages(&topics);
-    let directory = root().join(DIRECTORY);
-    if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
-        remove_dir_if_exists(&directory.join("commands")).unwrap();
-        for (page, text) in &pages {
-            tree::create(&directory.join(page), text.as_bytes(), 0o644).unwrap();
-        }
-    }
-    let advice = format!("run `{REWRITE_COMMAND}` and commit the change");
-    for (page, text) in &pages {
-        // `assert_eq!` would print the whole page twice.
-        let actual = std::fs::read_to_string(directory.join(page)).unwrap_or_default();
-        assert!(actual == *text, "{DIRECTORY}/{page} is outdated: {advice}");
-    }
-    for entry in directory.join("commands").read_dir().unwrap() {
-        let page = format!("commands/{}", entry.unwrap().file_name().display());
-        assert!(pages.contains_key(&page), "{DIRECTORY}/{page} has no commands: {advice}");
-    }
-}
-
-#[test]
-fn commands_that_the_compose_page_calls_missing_do_not_exist() {
-    let page = std::fs::read_to_string(root().join("docs/reference/compose.md")).unwrap();
-    // The page has a sentence that ends like "lacks these commands: `a`, `b`."
-    let (_, rest) = page.split_once("lacks these commands").unwrap();
-    let (list, _) = rest.split_once('.').unwrap();
-    let help = Help::of(program("swarmctl"), &["compose".to_owned()]).unwrap();
-    for command in help.commands() {
-        assert!(!list.contains(&format!("`{command}`")), "{command} exists");
-    }
+    Ok(pages(&topics))
 }
 
 /// A built program. Its environment is empty, because help texts show the values of variables.
-fn program(name: &str) -> Command {
-    let built = std::env::var_os(BIN_DIR_VAR).expect("`cargo xtask test reference_page` runs this");
-    let mut command = Command::new(PathBuf::from(built).join(name));
+fn program(programs: &Path, name: &str) -> Command {
+    let mut command = Command::new(programs.join(name));
     command.env_clear();
     command
 }
 
-/// The text of the index and of each group's page, by their paths in [`DIRECTORY`].
 fn pages(topics: &[Topic]) -> BTreeMap<String, String> {
-    let index = format!(
-        "# Commands\n\n\
-         These pages are generated from the help texts: `{REWRITE_COMMAND}`.\n\n\
+    let index = "# Commands\n\n\
+         These pages are generated from the help texts, which `swarmctl help COMMAND` prints.\n\n\
          They describe the client [swarmctl](#swarmctl) and the daemon \
          [swarmd](commands/swarmd.md). An option that a command shares with its parent, such as \
-         `--stale` and `--help`, is only listed for the parent.\n"
-    );
-    let mut pages = BTreeMap::from([(INDEX.to_owned(), index)]);
+         `--stale` and `--help`, is only listed for the parent.\n";
+    let mut pages = BTreeMap::from([(INDEX.to_owned(), index.to_owned())]);
     // On a page, `swarmctl container` and its subcommands come before `swarmctl run`.
     let mut sorted: Vec<&Topic> = topics.iter().collect();
     sorted.sort_by_key(|(words, help)| words.len() == 2 && help.commands().next().is_none());
@@ -104,8 +67,8 @@ fn group(topics: &[Topic], words: &[String]) -> Option<String> {
         return Some(words[0].clone());
     }
     let name = words.get(1)?;
-    let help_of = |command: &[String]| &topics.iter().find(|topic| topic.0 == command).unwrap().1;
-    let help = help_of(&words[..2]);
+    let help_of = |command: &[String]| Some(&topics.iter().find(|topic| topic.0 == command)?.1);
+    let help = help_of(&words[..2])?;
     if help.commands().next().is_some() {
         return Some(name.clone());
     }
@@ -113,7 +76,7 @@ fn group(topics: &[Topic], words: &[String]) -> Option<String> {
         return group(topics, original);
     }
     let lists_command = |section: &&Section| section.entries.iter().any(|(term, _)| term == name);
-    let section = help_of(&words[..1]).sections.iter().find(lists_command).unwrap();
+    let section = help_of(&words[..1])?.sections.iter().find(lists_command)?;
     let kind = section.heading.trim_end_matches(" Commands");
     (kind != "Common").then(|| kind.to_lowercase())
 }
@@ -214,4 +177,52 @@ fn escape(text: &str) -> String {
         escaped.push(character);
     }
     escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+    use crate::build::{BIN_DIR_VAR, root};
+    use crate::manual::anchors;
+
+    fn built() -> PathBuf {
+        std::env::var_os(BIN_DIR_VAR).expect("`cargo xtask test` runs this test").into()
+    }
+
+    #[test]
+    fn reference_contains_all_commands() {
+        let pages = generate(&built()).unwrap();
+        for (page, anchor) in [
+            (INDEX, "swarmctl-deploy"),
+            ("commands/container.md", "swarmctl-ps"),
+            ("commands/stack.md", "swarmctl-stack-deploy"),
+            ("commands/swarmd.md", "swarmd"),
+        ] {
+            assert!(anchors(&pages[page]).any(|found| found == anchor), "{page} lacks {anchor}");
+        }
+        for (page, text) in &pages {
+            for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+                let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+                let target = &pages
+                    [if path.is_empty() { page.as_str() } else { path.trim_start_matches("../") }];
+                let exists = anchor.is_empty() || anchors(target).any(|found| found == anchor);
+                assert!(exists, "{page}: {link} does not exist");
+            }
+        }
+    }
+
+    #[test]
+    fn commands_that_the_compose_page_calls_missing_do_not_exist() {
+        let page = std::fs::read_to_string(root().join("docs/reference/compose.md")).unwrap();
+        // The page has a sentence that ends like "lacks these commands: `a`, `b`."
+        let (_, rest) = page.split_once("lacks these commands").unwrap();
+        let (list, _) = rest.split_once('.').unwrap();
+        let help =
+            Help::of(&|| Ok(program(&built(), "swarmctl")), &["compose".to_owned()]).unwrap();
+        for command in help.commands() {
+            assert!(!list.contains(&format!("`{command}`")), "{command} exists");
+        }
+    }
 }

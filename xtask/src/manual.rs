@@ -1,16 +1,15 @@
 //! Rules for the manual: the budget of the users' pages, and the paths that programs and alerts print.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-/// The budget of the pages that are written for users. A new paragraph replaces an old one.
-const PAGES_MAX: usize = 36;
+/// The budget of the pages in `docs` that are written for users. The words include the README's.
+const PAGES_MAX: usize = 35;
 const WORDS_MAX: usize = 50_000;
 
 /// Those pages, as patterns of git. The excluded ones are generated, or are for contributors.
 pub(crate) const USERS_PAGES: &[&str] = &[
-    "README.md",
     "docs/*.md",
     ":!docs/SUMMARY.md",
     ":!docs/design",
@@ -26,9 +25,9 @@ pub(crate) const USERS_PAGES: &[&str] = &[
 pub(crate) const NAMING_FILES: &[&str] =
     &["*.rs", "*.proto", "*.sh", "*.txt", "*.yml", "*.yaml", ":!xtask"];
 
-pub(crate) fn check_budget(pages: &[impl AsRef<Path>], errors: &mut Vec<String>) -> Result<()> {
+pub(crate) fn check_budget(root: &Path, pages: &[PathBuf], errors: &mut Vec<String>) -> Result<()> {
     let mut words = 0;
-    for page in pages {
+    for page in pages.iter().chain([&root.join("README.md")]) {
         words += std::fs::read_to_string(page)?.split_whitespace().count();
     }
     errors.extend(excess(pages.len(), words));
@@ -71,7 +70,8 @@ fn is_missing(root: &Path, target: &str) -> bool {
 
 /// The anchors that mdBook and forges give to the headings of a page.
 pub(crate) fn anchors(page: &str) -> impl Iterator<Item = String> {
-    page.lines().filter(|line| line.starts_with('#')).map(|line| {
+    let outside_of_blocks = page.split("\n```").step_by(2).flat_map(str::lines);
+    outside_of_blocks.filter(|line| line.starts_with('#')).map(|line| {
         let heading = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         heading.replace(|symbol: char| !symbol.is_alphanumeric() && !"-_".contains(symbol), "")
     })
@@ -93,13 +93,15 @@ mod tests {
     fn named_pages_and_anchors_must_exist() {
         let root = TempDir::new("manual");
         std::fs::create_dir(root.join("docs")).unwrap();
-        std::fs::write(root.join("docs/a.md"), "# A\n\n## Docker's full disk\n").unwrap();
+        let page = "# A\n\n```sh\n# comment\n```\n\n## Docker's full disk\n";
+        std::fs::write(root.join("docs/a.md"), page).unwrap();
         for (text, error_count) in [
             ("See docs/a.md.", 0),
             ("See `docs/a.md#dockers-full-disk` for more", 0),
             ("docs/other-project/b.md and docs/demo.svg", 0),
             ("\"see docs/b.md\", and docs/c.md.", 2),
             ("See docs/a.md#full-disk", 1),
+            ("See docs/a.md#comment", 1),
         ] {
             let mut errors = Vec::new();
             check_paths(&root.path, "alerts.yml", text, &mut errors);

@@ -75,7 +75,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         let text = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
         manual::check_paths(root, &relative_name(&file), &text, &mut errors);
     }
-    manual::check_budget(&files(root, manual::USERS_PAGES)?, &mut errors)?;
+    manual::check_budget(root, &files(root, manual::USERS_PAGES)?, &mut errors)?;
     for file in files(root, &[])? {
         check_size(&relative_name(&file), file.metadata()?.len(), &mut errors);
     }

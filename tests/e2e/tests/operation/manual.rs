@@ -3,9 +3,9 @@
 mod slow;
 
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use harness::pages::{self, Mode, Page, run_page};
+use harness::pages::{self, Mode, Page, Step, run_page};
 use harness::playground::Playground;
 use harness::{Lab, LabOptions, Programs};
 
@@ -16,7 +16,7 @@ fn guides() -> Vec<PathBuf> {
     paths
 }
 
-fn follow(path: &std::path::Path, mode: Mode) -> anyhow::Result<()> {
+fn follow(path: &Path, mode: Mode) -> anyhow::Result<()> {
     let Some(lab) = Playground::is_testable().then(harness::lab).flatten() else { return Ok(()) };
     run_page(&mut Playground::start(lab)?, path, mode)
 }
@@ -47,8 +47,16 @@ fn tutorial_works_as_written() {
     run_page(&mut Playground::start(lab).unwrap(), &tutorial, Mode::Check).unwrap();
 }
 
-/// It restores the swarm in three ways, once with image and volume after the loss of all machines.
+/// The test's own page has the commands of the guides. It restores the swarm in three ways, once with
+/// image and volume after the loss of all machines.
 #[test]
 fn guide_to_backup_files_works_as_written() {
-    follow(&pages::directory().join("howto/backup-files.md"), Mode::Check).unwrap();
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/operation/manual/backup-files.md");
+    let text = std::fs::read_to_string(&path).unwrap();
+    for section in ["backup.md#Back up to files", "restore.md#Restore from files"] {
+        for Step { command, .. } in pages::steps(section) {
+            assert!(text.contains(&format!("# {command}\n")), "the test does not run {command}");
+        }
+    }
+    follow(&path, Mode::Check).unwrap();
 }

@@ -51,12 +51,11 @@ pub(crate) struct Program<C: Subcommand> {
     /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
-    /// Context to use [env: SWARM_CONTEXT] [default: the current context]
+    /// Use another context [env: SWARM_CONTEXT]
     #[arg(short, long, value_name = "NAME")]
     context: Option<String>,
     // The high display order lists this global flag after the flags of each command.
-    /// Let the manager answer from its own copy of the cluster state, which can lack the latest
-    /// changes
+    /// Read even without a leader; the answer can be outdated
     #[arg(long, global = true, display_order = 900)]
     stale: bool,
     #[command(subcommand)]

@@ -292,8 +292,9 @@ mod tests {
         assert_eq!(help_of("help"), help);
         assert_eq!(parse_from(&split("swarmctl")).unwrap_err().to_string(), help);
         // The width of the terminal on which the tests run must not count.
-        let screen = with_main_commands(Cli::command()).term_width(100).render_help().to_string();
+        let screen = with_main_commands(Cli::command()).term_width(80).render_help().to_string();
         assert!(screen.lines().count() <= 45, "{screen}");
+        assert!(screen.lines().all(|line| line.len() <= 80), "{screen}");
     }
 
     #[test]

@@ -14,10 +14,10 @@ const MAIN_GROUPS: [Group; 3] = [
 
 const MAIN_AFTER_HELP: &str = "Examples:
   swarmctl init ssh://root@203.0.113.1   Install swarm on a server
-  swarmctl deploy                        Deploy the compose.yaml of this directory
+  swarmctl deploy                        Deploy this directory's compose.yaml
 
 Docker's commands, such as `run`, `ps` and `build`, work too.
-`swarmctl help all` lists all commands, and `swarmctl help COMMAND` explains one.";
+`swarmctl help all` lists all commands. `swarmctl help COMMAND` explains one.";
 
 /// All commands. The man pages recognize a heading by its last word, `Commands`.
 const GROUPS: [Group; 6] = [

@@ -32,7 +32,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Delay before a failed backup is repeated, unless the next one is due earlier.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// Manage scheduled backups, or write the state of the swarm to an encrypted file
+/// Manage backups, or write the swarm's state to an encrypted file
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,

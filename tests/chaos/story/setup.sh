@@ -115,7 +115,7 @@ case $REQUEST_METHOD$PATH_INFO in
     POST/rows) body=$(sh /app/run.sh sql "INSERT INTO posts (number) VALUES ($number)") ;;
     GET/rows) body=$(sh /app/run.sh sql 'SELECT number FROM posts') ;;
     POST/uploads) cat > "/uploads/.$number" && mv "/uploads/.$number" "/uploads/$number" ;;
-    GET/uploads) body=$(find /uploads -name '[0-9]*' -exec cat {} +) ;;
+    GET/uploads) cd /uploads && set -- [0-9]* && { [ ! -e "$1" ] || body=$(cat "$@"); } ;;
 esac || echo 'Status: 500 Internal Server Error'
 printf 'Content-Length: %s\n\n%s' ${#body} "$body"
 END
@@ -187,7 +187,7 @@ cat > ~/makers/site/cgi-bin/photos << 'END'
 number=$QUERY_STRING
 case $REQUEST_METHOD in
     POST) cat > "/photos/.$number" && mv "/photos/.$number" "/photos/$number" ;;
-    GET) [ -e /photos/earlier ] && [ -e /index/created ] && body=$(find /photos -name '[0-9]*' -exec cat {} +) ;;
+    GET) [ -e /photos/earlier ] && [ -e /index/created ] && set -- /photos/[0-9]* && { [ ! -e "$1" ] || body=$(cat "$@"); } ;;
 esac || echo 'Status: 500 Internal Server Error'
 printf 'Content-Length: %s\n\n%s' ${#body} "$body"
 END

@@ -235,7 +235,11 @@ impl Node {
         if let Some(mut init) = self.init.take() {
             // Closing its input ends PID 1, so the kernel kills all other processes of the node.
             drop(init.pipes);
-            drop(init.process.wait()); // Only its end matters, not its status.
+            // A paused container would keep PID 1 from ending. Only its end matters, not its status.
+            while init.process.try_wait().is_ok_and(|status| status.is_none()) {
+                self.cgroup.make_killable();
+                std::thread::sleep(Duration::from_millis(5));
+            }
         }
     }
 

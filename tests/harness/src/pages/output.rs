@@ -6,6 +6,10 @@ use regex_lite::Regex;
 
 /// Stands for omitted lines, or for omitted text within a line.
 pub(super) const OMISSION: &str = "...";
+/// The end of a line that asks a question.
+pub(super) const QUESTION: &str = "[y/N]";
+/// The start of a note that `swarmctl` omits if the daemon is slow, so a page need not show it.
+const OPTIONAL_NOTE: &str = "Note: this shows only one node.";
 
 /// The parts of a line that differ between runs, and their replacements. The order matters.
 static VARYING: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
@@ -46,7 +50,8 @@ fn normalize(line: &str, do_numbers_vary: bool) -> String {
 /// an omission. The order does not count, because tasks start and report in parallel.
 pub(super) fn matches(shown: &[String], output: &[String], do_numbers_vary: bool) -> bool {
     let normalize_all = |lines: &[String]| -> Vec<String> {
-        let filled = lines.iter().filter(|line| !line.trim().is_empty());
+        let filled =
+            lines.iter().filter(|line| !line.trim().is_empty() && !line.starts_with(OPTIONAL_NOTE));
         filled.map(|line| normalize(line, do_numbers_vary)).collect()
     };
     let mut shown = normalize_all(shown);
@@ -60,6 +65,13 @@ pub(super) fn matches(shown: &[String], output: &[String], do_numbers_vary: bool
         remaining.remove(index);
     }
     remaining.is_empty() || shown.iter().any(|line| line == OMISSION)
+}
+
+/// Whether the output asks more questions than the page shows. An omission does not stand for a
+/// question, because the reader has to answer it.
+pub(super) fn hides_question(shown: &[String], output: &[String]) -> bool {
+    let count = |lines: &[String]| lines.iter().filter(|line| line.ends_with(QUESTION)).count();
+    count(output) > count(shown)
 }
 
 fn line_matches(pattern: &str, line: &str) -> bool {
@@ -132,6 +144,7 @@ mod tests {
             ("a\na", "a", false),
             ("a", "a\nb", false),
             ("", "a", false),
+            ("a", "a\nNote: this shows only one node. For the whole swarm", true),
             ("a\n...", "a\nb", true),
             ("a\n...", "b", false),
             ("a ... c\na b c", "a b c\na x y c", true),
@@ -140,6 +153,23 @@ mod tests {
             assert_eq!(matches(&lines(shown), &lines(output), false), is_match, "{shown:?}");
         }
         assert!(matches(&lines("92 version 1"), &lines("95 version 1"), true));
+    }
+
+    #[test]
+    fn omission_does_not_stand_for_a_question() {
+        let lines = |text: &str| -> Vec<String> { text.lines().map(str::to_owned).collect() };
+        let asked_once = "This will remove web. Continue? [y/N]\ny\nweb";
+        let asked_twice = format!("{asked_once}\n{asked_once}");
+        for (shown, output, is_hidden) in [
+            ("...", "web", false),
+            ("...", asked_once, true),
+            ("This will remove ...\n...", asked_once, true),
+            ("This will ... Continue? [y/N]\n...", asked_once, false),
+            ("This will ... Continue? [y/N]\n...", &asked_twice, true),
+        ] {
+            assert!(matches(&lines(shown), &lines(output), false), "{shown:?}");
+            assert_eq!(hides_question(&lines(shown), &lines(output)), is_hidden, "{shown:?}");
+        }
     }
 
     #[test]

@@ -40,6 +40,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("docker_target", docker::target),
     ("docker_body", docker::body),
     ("proxy_request", routes::proxy_request),
+    ("proxy_response", routes::proxy_response),
     ("route_options", route_options::route_options),
     ("password_file", route_options::password_file),
     ("copy", containers::copy),

@@ -1,7 +1,9 @@
-//! The proxy's matching of routes and rewriting of headers.
+//! The proxy's matching of routes, rewriting of headers and reading of responses.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use proxy::headers::{self, Origin};
+use proxy::link::response::{self, Head};
 use proxy::routes::Routes;
 use proxy::{target, trial};
 use proxy_client::{Route, RoutedService, Table, Trial};
@@ -23,6 +25,42 @@ pub(crate) fn proxy_request(data: &[u8]) {
     trial::decide(&Trial { share: 50, ..Trial::default() }, &request_headers, percent);
     trial::set_cookie(&mut request_headers, percent, is_tls);
     check_forwarding_headers(request_headers);
+}
+
+/// The response of a task must have the same content and the same end, however TCP divides it.
+pub(crate) fn proxy_response(data: &[u8]) {
+    let whole = read_response(data, data.len().max(1));
+    for part_bytes in [1 + data.len() / 200, 7 + data.len() / 20] {
+        assert_eq!(read_response(data, part_bytes), whole);
+    }
+}
+
+/// The head, the body, the trailers and the bytes after them. `None` if it is invalid or incomplete.
+fn read_response(data: &[u8], part_bytes: usize) -> Option<(String, Vec<u8>, HeaderMap, usize)> {
+    let mut parts = data.chunks(part_bytes);
+    let mut receive = |input: &mut Bytes| {
+        *input = [input, parts.next()?].concat().into();
+        Some(())
+    };
+    let mut input = Bytes::new();
+    let Head { response, mut body, keeps_alive } = loop {
+        match response::parse_head(&mut input, &Method::GET).ok()? {
+            Some(head) => break head,
+            None => receive(&mut input)?,
+        }
+    };
+    let mut content = Vec::new();
+    let mut trailers = HeaderMap::new();
+    while !body.is_complete() {
+        match body.decode(&mut input).ok()?.map(|frame| frame.into_data()) {
+            Some(Ok(bytes)) => content.extend(bytes),
+            Some(Err(frame)) => trailers = frame.into_trailers().expect("it is no data"),
+            None if body.is_complete() => {}
+            None => receive(&mut input)?,
+        }
+    }
+    let unread_bytes = input.len() + parts.map(<[u8]>::len).sum::<usize>();
+    Some((format!("{response:?} {keeps_alive}"), content, trailers, unread_bytes))
 }
 
 /// A client's forwarding headers must be replaced or removed, also if spelled with `_`.

@@ -2,20 +2,22 @@
 //! key authorization) or the response of a task.
 
 use std::convert::Infallible;
+use std::io::Cursor;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT,
-    TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
+    AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, UPGRADE,
+    WWW_AUTHENTICATE,
 };
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use tokio::io::AsyncReadExt as _;
 
 use crate::access_log::Pending;
 use crate::activity::OpenRequest;
@@ -122,8 +124,7 @@ pub(crate) fn answer(
         }
         response.body_mut().request = Some(open_request); // It ends when the body is dropped.
         if is_upgrade && let Some(client) = upgrade {
-            let task = hyper::upgrade::on(&mut response);
-            state.tracker.spawn(relay(client, task, std::mem::take(response.body_mut())));
+            state.tracker.spawn(relay(client, std::mem::take(response.body_mut())));
         } else if is_http1 && (must_close || state.is_retired.load(Relaxed)) {
             // Announcing the close avoids a race with the client's next request.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -323,10 +324,7 @@ fn to_outgoing(
     let removed_prefix = if spec.strip { spec.path.as_str() } else { "" };
     head.uri = target::without_prefix(&head.uri, removed_prefix)?;
     head.version = Version::HTTP_11;
-    if body.size_hint().exact().is_none() {
-        // Without this header, hyper would drop a GET request's body of unknown length.
-        head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-    } else if let Some(protocol) = protocol {
+    if let Some(protocol) = protocol.filter(|_| body.size_hint().exact().is_some()) {
         headers::set_upgrade(&mut head.headers, protocol);
     }
     // The task reads exactly the length that is sent, whatever the client has announced.
@@ -401,13 +399,14 @@ async fn from_task(
     Ok(response)
 }
 
-/// Copies bytes between upgraded connections. The request stays open as long as `_download` lives.
-async fn relay(client: OnUpgrade, task: OnUpgrade, _download: Download) {
-    if let (Ok(client), Ok(task)) = (client.await, task.await) {
-        // Either side may end the connection in any way.
-        let _ =
-            tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(task)).await;
-    }
+/// Copies bytes between upgraded connections. The request stays open as long as `download` lives.
+/// Either side may end the connection in any way, which is `None`.
+async fn relay(upgrade: OnUpgrade, mut download: Download) -> Option<()> {
+    let mut client = TokioIo::new(upgrade.await.ok()?);
+    let (first_bytes, task) = download.link()?.upgraded()?;
+    let (reader, writer) = task.split();
+    let mut whole_task = tokio::io::join(Cursor::new(first_bytes).chain(reader), writer);
+    tokio::io::copy_bidirectional(&mut client, &mut whole_task).await.map(drop).ok()
 }
 
 /// The response for a refusal. `route` is `None` if the request was refused before it had one.

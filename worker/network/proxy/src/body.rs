@@ -7,13 +7,13 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::SemaphorePermit;
 
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
 use crate::gzip::Gzip;
-use crate::link::Link;
+use crate::link::{self, Link};
 use crate::login::Login;
 use crate::task::{Load, Task};
 use crate::trial::PerSide;
@@ -39,7 +39,6 @@ pub(crate) struct Download {
 /// A task that is responding. Its connection (`link`) later returns to the task's pool through
 /// `load`, or stays with the client through `login` if the client has authenticated on it.
 pub(crate) struct Source {
-    pub(crate) body: Incoming,
     pub(crate) link: Link,
     pub(crate) load: Load,
     pub(crate) upload: Option<Progress>,
@@ -63,11 +62,11 @@ impl Download {
     pub(crate) fn poll_original(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, link::Error>>> {
         let Some(source) = &mut self.source else {
             return Poll::Ready(self.text.take().map(Frame::data).map(Ok));
         };
-        let polled = Pin::new(&mut source.body).poll_frame(cx);
+        let polled = source.link.poll_frame(cx);
         let is_upload_broken =
             || source.upload.as_ref().is_some_and(|upload| upload.lock().stage == Stage::Broken);
         let has_failed = match &polled {
@@ -85,19 +84,23 @@ impl Download {
         Poll::Ready(next)
     }
 
+    pub(crate) fn link(&mut self) -> Option<&mut Link> {
+        self.source.as_mut().map(|source| &mut source.link)
+    }
+
     pub(crate) fn is_original_complete(&self) -> bool {
-        self.source.as_ref().map_or(self.text.is_none(), |source| source.body.is_end_stream())
+        self.source.as_ref().map_or(self.text.is_none(), |source| source.link.is_end_stream())
     }
 }
 
 impl Body for Download {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = link::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, link::Error>>> {
         let Some(mut gzip) = self.gzip.take() else { return self.poll_original(cx) };
         let polled = gzip.poll_frame(cx, &mut self);
         self.gzip = Some(gzip);
@@ -111,7 +114,7 @@ impl Body for Download {
     fn size_hint(&self) -> SizeHint {
         match &self.source {
             _ if self.gzip.is_some() => SizeHint::default(),
-            Some(source) => source.body.size_hint(),
+            Some(source) => source.link.size_hint(),
             None => SizeHint::with_exact(self.text.as_ref().map_or(0, Bytes::len) as u64),
         }
     }
@@ -125,9 +128,9 @@ impl Drop for Download {
             tally.fail();
         }
         if let Some(source) = self.source.take()
-            && (self.has_ended || source.body.is_end_stream())
+            && (self.has_ended || source.link.is_end_stream())
             && source.upload.is_none_or(|upload| upload.lock().stage == Stage::Complete)
-            && !source.link.is_closed()
+            && source.link.is_reusable()
         {
             match source.login {
                 Some(login) => login.keep(source.load.task(), source.link),

@@ -20,6 +20,7 @@ use crate::batch::Batched;
 use crate::clients::Admission;
 use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
 use crate::state::State;
+use crate::threads::Threads;
 use crate::{headers, preamble};
 
 /// Most concurrent requests on one HTTP/2 connection.
@@ -61,24 +62,33 @@ struct WatchedStream {
     is_lingering: bool,
 }
 
-/// Accepts connections. Accepted ones continue when this future is dropped.
-pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Option<TlsAcceptor>) {
+/// Accepts connections, and gives each to one of the `threads`. Accepted ones continue when this future
+/// is dropped.
+pub(crate) async fn accept(
+    state: &'static State,
+    threads: &Threads,
+    listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+) {
     loop {
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                state.warn(format_args!("failed to accept a connection: {error}"));
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
+        let (stream, peer) =
+            match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer)))
+            {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    state.warn(format_args!("failed to accept a connection: {error}"));
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
         let Some(admission) = state.clients.admit(Instant::now()) else {
             state.warn(format_args!("too many busy connections"));
             continue;
         };
         let client = Arc::clone(&admission.client);
         let address = peer.ip().to_canonical();
-        let task = state.tracker.spawn(serve(state, stream, address, tls.clone(), admission));
+        let serving = serve(state, stream, address, tls.clone(), admission);
+        let task = state.tracker.spawn_on(serving, threads.least_busy());
         client.abort.get_or_init(|| task.abort_handle()); // For `Client::close`.
     }
 }
@@ -86,11 +96,12 @@ pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Op
 /// Serves one connection. Errors only end it with `None`: anyone on the internet can cause them.
 async fn serve(
     state: &'static State,
-    stream: TcpStream,
+    stream: std::net::TcpStream,
     address: IpAddr,
     tls: Option<TlsAcceptor>,
     admission: Admission<'static>,
 ) -> Option<()> {
+    let stream = TcpStream::from_std(stream).ok()?; // Registers it with this thread.
     set_options(&stream).ok()?;
     let (peer, stream) = if state.routes.load().trusts(address) {
         // A trusted load balancer can first send the client's address, with the PROXY protocol.

@@ -1,22 +1,21 @@
 //! Sends a request to one task, and waits for the headers of its response.
 
 use std::error::Error as _;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::header::{CONNECTION, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::Response;
+use http::header::UPGRADE;
 use http::request::Parts;
-use http::uri::Scheme;
-use http::{Request, Response, Version};
-use hyper::body::Incoming;
 use proxy_client::Route;
-use tokio::time::sleep_until;
+use tokio::time::timeout_at;
 
 use crate::body::{Download, Source};
 use crate::headers;
-use crate::link::{Link, SILENCE_MAX};
+use crate::link::response::Invalid;
+use crate::link::{Error, Link, SILENCE_MAX};
 use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
@@ -31,9 +30,12 @@ const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
 /// a full listen queue costs a second or more, until the kernel tries again.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 
-/// The time after sending in which a request fails if TCP stays unacknowledged for [`SILENCE_MAX`].
-/// Most responses come earlier, without a system call. By its end, the request has arrived.
-const SILENCE_CHECK: Range<Duration> = Duration::from_millis(300)..Duration::from_secs(3);
+/// Times after sending, each with the link's limit for unacknowledged bytes from then on. Most
+/// responses come before the first, without a system call. By the second, the request has arrived.
+const SILENCE_CHECKS: [SilenceCheck; 2] =
+    [(Duration::from_millis(300), Some(SILENCE_MAX)), (Duration::from_secs(3), None)];
+
+type SilenceCheck = (Duration, Option<Duration>);
 
 /// A request to a task, in its HTTP/1.1 form. It is converted for tasks that use HTTP/2.
 pub(crate) struct Outgoing {
@@ -54,10 +56,10 @@ pub(crate) enum Failure {
     #[error("failed to connect")]
     Connect(#[source] io::Error),
     #[error("no response")]
-    Closed(#[source] hyper::Error),
-    /// Has no source if hyper could parse the response, but the proxy does not accept it.
+    Closed(#[source] Error),
+    /// Has no source if the response has a valid form, but the proxy does not accept it.
     #[error("invalid response")]
-    Invalid(#[source] Option<hyper::Error>),
+    Invalid(#[source] Option<Invalid>),
     #[error("its node is lost")]
     Lost,
     #[error(transparent)]
@@ -75,9 +77,8 @@ impl Outgoing {
         let load = Load::new(task); // Counts as an open request of the task while it lives.
         let progress = self.body.as_ref().and_then(Upload::progress);
         let logged_in = self.login.as_mut().and_then(|login| login.kept.take());
-        // The futures of rare cases are boxed, which keeps that of every request small.
         let mut idle = match logged_in.filter(|kept| Arc::ptr_eq(&kept.task, task)) {
-            Some(kept) => Box::pin(kept.link.wait_until_ready_for(route)).await,
+            Some(kept) => Some(kept.link).filter(|link| link.is_ready_for(route)),
             None => task.take_idle(route, task.safe_idle_times(self.is_repeatable), Instant::now()),
         };
         loop {
@@ -87,6 +88,7 @@ impl Outgoing {
                 None => {
                     let deadline = connect_deadline(task, route, self.has_alternative);
                     let opening = Link::open(task.address, route, deadline, &state.tracker);
+                    // The box keeps the future of every request small.
                     Box::pin(opening).await.map_err(Failure::Connect)?
                 }
             };
@@ -96,8 +98,8 @@ impl Outgoing {
                         task.set_keeps_links();
                     }
                     let login = self.login.take();
-                    return Ok(response.map(|body| {
-                        Download::from_task(Source { body, link, load, upload: progress, login })
+                    return Ok(response.map(|()| {
+                        Download::from_task(Source { link, load, upload: progress, login })
                     }));
                 }
                 Err(failure) => failure,
@@ -116,60 +118,33 @@ impl Outgoing {
         link: &mut Link,
         route: &Route,
         progress: Option<&Progress>,
-    ) -> Result<Response<Incoming>, Failure> {
-        let mut head = self.head.clone();
-        if route.h2c {
-            to_http2(&mut head).map_err(Failure::Refused)?;
-        }
+    ) -> Result<Response<()>, Failure> {
         // A repeatable request keeps its empty body for the next attempt.
         let body = if self.is_repeatable { None } else { self.body.take() };
-        let mut request = Request::from_parts(head, body.unwrap_or_default());
-        if request.headers().contains_key(EXPECT) {
-            Upload::hold_until_continue(&mut request);
-        }
-        let responding = link.send(request);
-        let timeout = timeout_of(route);
+        link.begin(&self.head, body.unwrap_or_default()).map_err(Failure::Refused)?;
         // Giving up on a silent task early only helps if another task can get the request.
         let can_switch_task = self.is_repeatable && self.has_alternative;
-        let mut silence_limit = None;
-        let expiry = async {
-            let sent = Instant::now();
-            let schedule = [(SILENCE_CHECK.start, Some(SILENCE_MAX)), (SILENCE_CHECK.end, None)];
-            for (delay, limit) in schedule {
-                if can_switch_task && timeout.is_none_or(|timeout| delay < timeout) {
-                    sleep_until((sent + delay).into()).await;
-                    silence_limit = limit;
-                    link.set_silence_limit(limit);
-                }
-            }
-            wait_for_expiry(sent, progress, timeout).await
+        let checks = if can_switch_task { &SILENCE_CHECKS[..] } else { &[] };
+        let cause = match wait_for_head(link, timeout_of(route), checks, progress).await {
+            Ok(Ok(response)) if self.accepts(&response) => return Ok(response),
+            Ok(Ok(_)) => return Err(Failure::Invalid(None)),
+            Ok(Err(cause)) => cause,
+            Err(refusal) => return Err(Failure::Refused(refusal)),
         };
-        let result = tokio::select! {
-            biased;
-            result = responding => result,
-            refusal = expiry => return Err(Failure::Refused(refusal)),
-        };
-        if silence_limit.is_some() {
-            link.set_silence_limit(None);
+        if let Some(unsent) = link.take_unsent() {
+            self.body = Some(unsent);
         }
-        let mut error = match result {
-            Ok(response) if self.accepts(&response) => return Ok(response),
-            Ok(_) => return Err(Failure::Invalid(None)),
-            Err(error) => error,
-        };
-        // hyper returns a request of which it has sent nothing.
-        if let Some(unsent) = error.take_message() {
-            self.body = Some(unsent.into_body());
-        }
-        let cause = error.into_error();
-        if progress.is_some_and(|progress| progress.lock().stage == Stage::Broken) {
-            return Err(Failure::Refused(Refusal::InvalidBody));
-        }
-        Err(if cause.is_parse() { Failure::Invalid(Some(cause)) } else { Failure::Closed(cause) })
+        let is_broken = progress.is_some_and(|progress| progress.lock().stage == Stage::Broken);
+        Err(match cause {
+            _ if is_broken => Failure::Refused(Refusal::InvalidBody),
+            Error::Upload => Failure::Refused(Refusal::InvalidBody),
+            Error::Invalid(invalid) => Failure::Invalid(Some(invalid)),
+            Error::Io(_) | Error::Closed | Error::Http2(_) => Failure::Closed(cause),
+        })
     }
 
     /// A task may only switch to the requested protocol, and use no transfer coding but `chunked`.
-    fn accepts(&self, response: &Response<Incoming>) -> bool {
+    fn accepts(&self, response: &Response<()>) -> bool {
         if response.status().is_informational() {
             let protocols = self.head.headers.get(UPGRADE).zip(response.headers().get(UPGRADE));
             return protocols.is_some_and(|(ours, theirs)| {
@@ -189,19 +164,36 @@ impl Failure {
     }
 }
 
-/// Moves the host into the URI, and removes the headers that HTTP/2 does not have. hyper does not
-/// report interim responses over HTTP/2, so `Expect` would only delay the body.
-fn to_http2(head: &mut Parts) -> Result<(), Refusal> {
-    let mut uri = std::mem::take(&mut head.uri).into_parts();
-    uri.scheme = Some(Scheme::HTTP);
-    uri.authority =
-        head.headers.remove(HOST).ok_or(Refusal::InvalidHost)?.as_bytes().try_into().ok();
-    head.uri = uri.try_into().map_err(|_| Refusal::InvalidHost)?;
-    head.version = Version::HTTP_2;
-    for name in [CONNECTION, EXPECT, TRANSFER_ENCODING, UPGRADE] {
-        head.headers.remove(name);
+/// Waits for the head of the response, or until a time limit refuses the request.
+async fn wait_for_head(
+    link: &mut Link,
+    timeout: Option<Duration>,
+    checks: &[SilenceCheck],
+    progress: Option<&Progress>,
+) -> Result<Result<Response<()>, Error>, Refusal> {
+    let sent = Instant::now();
+    let mut silence_limit = None;
+    let result = 'waiting: {
+        for &(delay, limit) in checks {
+            if timeout.is_none_or(|timeout| delay < timeout) {
+                let head = poll_fn(|cx| link.poll_head(cx));
+                if let Ok(result) = timeout_at((sent + delay).into(), head).await {
+                    break 'waiting result;
+                }
+                silence_limit = limit;
+                link.set_silence_limit(limit);
+            }
+        }
+        tokio::select! {
+            biased;
+            result = poll_fn(|cx| link.poll_head(cx)) => result,
+            refusal = wait_for_expiry(sent, progress, timeout) => return Err(refusal),
+        }
+    };
+    if silence_limit.is_some() {
+        link.set_silence_limit(None);
     }
-    Ok(())
+    Ok(result)
 }
 
 fn timeout_of(route: &Route) -> Option<Duration> {

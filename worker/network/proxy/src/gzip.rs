@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::body::Download;
-use crate::caching;
 use crate::headers::{elements, has_element};
+use crate::{caching, link};
 
 /// The fastest level that adapts its codes to the text. Level 1 of zlib-rs does not.
 const LEVEL: u32 = 2;
@@ -121,7 +121,7 @@ impl Gzip {
         &mut self,
         cx: &mut Context<'_>,
         original: &mut Download,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, link::Error>>> {
         while let Some(compressor) = &mut self.compressor {
             let (input, flush) = match original.poll_original(cx) {
                 Poll::Pending if self.needs_flush => (Bytes::new(), FlushCompress::Sync),

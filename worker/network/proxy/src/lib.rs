@@ -1,10 +1,10 @@
 //! The HTTP proxy of a node: terminates TLS and forwards requests to tasks by host and path.
 //!
 //! A request passes through the modules `connection`, `answer`, `guard`, `forward` and `exchange`.
-//! The main thread talks to the daemon and closes idle connections. The other threads run one async
-//! task for each listener, connection, HTTP/2 stream, upgraded connection and shadow copy (a request
-//! that is mirrored to a new version). They share a `State`, whose routes and keys are replaced as a
-//! whole.
+//! The main thread talks to the daemon, accepts connections and closes idle ones. The other threads
+//! run one async task for each connection, HTTP/2 stream, upgraded connection and shadow copy (a
+//! request that is mirrored to a new version). They share a `State`, whose routes and keys are
+//! replaced as a whole.
 
 mod access_log;
 mod activity;
@@ -22,7 +22,7 @@ mod guard;
 mod gzip;
 mod hash;
 pub mod headers;
-mod link;
+pub mod link;
 mod login;
 mod preamble;
 mod privileges;
@@ -33,6 +33,7 @@ pub mod routes;
 mod state;
 pub mod target;
 mod task;
+mod threads;
 mod tls;
 pub mod trial;
 mod upload;

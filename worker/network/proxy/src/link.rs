@@ -2,27 +2,30 @@
 //!
 //! It carries one request at a time, also with HTTP/2. So a client that reads slowly or resets its
 //! streams cannot disturb others, and a task's limit on streams does not matter.
+//!
+//! A request is begun with [`Link::begin`]. [`Link::poll_head`] and then [`Link::poll_frame`] return
+//! its response, and also send its body.
 
-use std::io::{self, ErrorKind, IoSlice};
-use std::net::{Ipv4Addr, Shutdown};
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+mod http1;
+mod http2;
+pub mod response;
+
+use std::io::{self, ErrorKind};
+use std::net::Ipv4Addr;
+use std::task::{Context, Poll};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use http::{Request, Response};
-use hyper::body::Incoming;
-use hyper::client::conn::{TrySendError, http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use parking_lot::Mutex;
+use bytes::Bytes;
+use http::Response;
+use http::request::Parts;
+use hyper::body::{Body as _, Frame, SizeHint};
 use proxy_client::Route;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_util::either::Either;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tokio_util::task::TaskTracker;
 
-use crate::headers;
+use crate::refusal::Refusal;
 use crate::upload::Upload;
 
 /// Time in which the kernel of a task's node must accept a TCP connection, or acknowledge the bytes
@@ -43,27 +46,31 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 
 /// An HTTP connection to a task. Dropping it closes the connection.
 pub(crate) struct Link {
-    sender: Sender,
+    protocol: Protocol,
     port: u32,
-    socket: Socket,
-    /// The async task in which hyper reads and writes.
-    driver: AbortOnDropHandle<hyper::Result<()>>,
+    /// The thread that learns from the kernel when the socket is ready.
+    thread: ThreadId,
 }
 
-enum Sender {
-    Http1(http1::SendRequest<Upload>),
-    Http2(http2::SendRequest<Upload>),
+/// The boxes keep the futures and bodies small that contain a link.
+enum Protocol {
+    Http1(Box<http1::Connection>),
+    Http2(Box<http2::Connection>),
 }
 
-/// A socket whose options can change while hyper uses it, and which holds back write errors until
-/// the response is read. The two flags are used only in hyper's clone.
-#[derive(Clone)]
-struct Socket {
-    stream: Arc<Mutex<TcpStream>>,
-    /// Whether the task has closed the connection, so that a write has failed.
-    is_broken: bool,
-    /// Whether the last read returned no bytes: at the end, or with an error.
-    is_eof: bool,
+/// Why a response is missing or incomplete.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("connection error")]
+    Io(#[from] io::Error),
+    #[error("connection closed before the response was complete")]
+    Closed,
+    #[error(transparent)]
+    Invalid(#[from] response::Invalid),
+    #[error("the client has not sent a whole body")]
+    Upload,
+    #[error(transparent)]
+    Http2(#[from] hyper::Error),
 }
 
 impl Link {
@@ -81,65 +88,97 @@ impl Link {
             () = deadline => return Err(ErrorKind::TimedOut.into()),
         };
         set_options(&stream)?;
-        let socket =
-            Socket { stream: Arc::new(Mutex::new(stream)), is_broken: false, is_eof: false };
-        let transport = TokioIo::new(socket.clone());
-        let (sender, driver) = if route.h2c {
-            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-                .max_header_list_size(headers::BYTES_MAX)
-                .initial_stream_window_size(WINDOW_BYTES)
-                .max_send_buf_size(BUFFER_BYTES_MAX)
-                .handshake(transport)
-                .await
-                .map_err(io::Error::other)?;
-            (Sender::Http2(sender), tracker.spawn(connection))
+        let protocol = if route.h2c {
+            Protocol::Http2(Box::new(http2::Connection::open(stream, tracker).await?))
         } else {
-            let (sender, connection) = http1::Builder::new()
-                // Some servers send these obsolete forms, which browsers accept.
-                .allow_spaces_after_header_name_in_responses(true)
-                .allow_obsolete_multiline_headers_in_responses(true)
-                .max_headers(headers::FIELDS_MAX)
-                .max_header_size(headers::BYTES_MAX as usize)
-                .max_buf_size(BUFFER_BYTES_MAX)
-                .handshake(transport)
-                .await
-                .map_err(io::Error::other)?;
-            (Sender::Http1(sender), tracker.spawn(connection.with_upgrades()))
+            Protocol::Http1(Box::new(http1::Connection::new(stream)))
         };
-        Ok(Self { sender, port: route.port, socket, driver: AbortOnDropHandle::new(driver) })
+        Ok(Self { protocol, port: route.port, thread: thread::current().id() })
     }
 
     pub(crate) fn is_ready_for(&self, route: &Route) -> bool {
-        self.port == route.port
-            && match &self.sender {
-                Sender::Http1(sender) => !route.h2c && sender.is_ready(),
-                Sender::Http2(sender) => route.h2c && sender.is_ready(),
-            }
+        let is_http2 = matches!(self.protocol, Protocol::Http2(_));
+        self.port == route.port && is_http2 == route.h2c && self.is_reusable()
     }
 
-    /// Waits until hyper has finished the previous request. `None` if it cannot serve the route.
-    pub(crate) async fn wait_until_ready_for(mut self, route: &Route) -> Option<Self> {
-        match &mut self.sender {
-            Sender::Http1(sender) => sender.ready().await.ok()?,
-            Sender::Http2(sender) => sender.ready().await.ok()?,
+    /// Whether the last request has ended cleanly, and the task has not closed the connection.
+    pub(crate) fn is_reusable(&self) -> bool {
+        match &self.protocol {
+            Protocol::Http1(connection) => connection.is_reusable(),
+            Protocol::Http2(connection) => connection.is_reusable(),
         }
-        self.is_ready_for(route).then_some(self)
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
-        self.driver.is_finished()
+    pub(crate) fn thread(&self) -> ThreadId {
+        self.thread
     }
 
-    /// The error contains the request if nothing of it was sent.
-    pub(crate) fn send(
+    /// Takes over an idle link of another thread, which would otherwise have to wake this one for
+    /// each response. With HTTP/2, hyper's async task stays where it is.
+    pub(crate) fn move_to_this_thread(self) -> io::Result<Self> {
+        let Protocol::Http1(connection) = self.protocol else { return Ok(self) };
+        let protocol = Protocol::Http1(Box::new(connection.register_again()?));
+        Ok(Self { protocol, port: self.port, thread: thread::current().id() })
+    }
+
+    /// `head` is in the form of HTTP/1.1.
+    pub(crate) fn begin(&mut self, head: &Parts, body: Upload) -> Result<(), Refusal> {
+        match &mut self.protocol {
+            Protocol::Http1(connection) => connection.begin(head, body),
+            Protocol::Http2(connection) => connection.begin(head, body)?,
+        }
+        Ok(())
+    }
+
+    pub(crate) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response<()>, Error>> {
+        match &mut self.protocol {
+            Protocol::Http1(connection) => connection.poll_head(cx),
+            Protocol::Http2(connection) => connection.poll_head(cx),
+        }
+    }
+
+    /// After an error of [`Self::poll_head`]: the body, if nothing of the request was sent.
+    pub(crate) fn take_unsent(&mut self) -> Option<Upload> {
+        match &mut self.protocol {
+            Protocol::Http1(connection) => connection.take_unsent(),
+            Protocol::Http2(connection) => connection.unsent.take(),
+        }
+    }
+
+    pub(crate) fn poll_frame(
         &mut self,
-        request: Request<Upload>,
-    ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<Upload>>>> + use<>
-    {
-        match &mut self.sender {
-            Sender::Http1(sender) => Either::Left(sender.try_send_request(request)),
-            Sender::Http2(sender) => Either::Right(sender.try_send_request(request)),
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
+        match &mut self.protocol {
+            Protocol::Http1(connection) => connection.poll_frame(cx),
+            Protocol::Http2(connection) => connection.poll_frame(cx),
         }
+    }
+
+    pub(crate) fn is_end_stream(&self) -> bool {
+        match &self.protocol {
+            Protocol::Http1(connection) => connection.body.is_complete(),
+            Protocol::Http2(connection) => {
+                connection.body.as_ref().is_none_or(hyper::body::Incoming::is_end_stream)
+            }
+        }
+    }
+
+    /// The size of the rest of the response's body.
+    pub(crate) fn size_hint(&self) -> SizeHint {
+        let exact = match &self.protocol {
+            Protocol::Http1(connection) => connection.body.remaining(),
+            Protocol::Http2(connection) => {
+                connection.body.as_ref().map_or(Some(0), |body| body.size_hint().exact())
+            }
+        };
+        exact.map(SizeHint::with_exact).unwrap_or_default()
+    }
+
+    /// After the status 101: the bytes that have followed the head, and the socket.
+    pub(crate) fn upgraded(&mut self) -> Option<(Bytes, &mut TcpStream)> {
+        let Protocol::Http1(connection) = &mut self.protocol else { return None };
+        Some(connection.upgraded())
     }
 
     /// Sets or clears `TCP_USER_TIMEOUT`, which fails the connection if sent bytes stay
@@ -147,15 +186,11 @@ impl Link {
     /// quiet streams after one lost keepalive probe.
     pub(crate) fn set_silence_limit(&self, limit: Option<Duration>) {
         // Without the option, the route's timeout or the loss of the node ends the request.
-        let _ = SockRef::from(&*self.socket.stream.lock()).set_tcp_user_timeout(limit);
-    }
-}
-
-impl Drop for Link {
-    fn drop(&mut self) {
-        // With HTTP/2, hyper has async tasks of its own, which end with the socket. An error means
-        // that the socket is already closed.
-        let _ = SockRef::from(&*self.socket.stream.lock()).shutdown(Shutdown::Both);
+        let set = |stream: &TcpStream| _ = SockRef::from(stream).set_tcp_user_timeout(limit);
+        match &self.protocol {
+            Protocol::Http1(connection) => set(&connection.stream),
+            Protocol::Http2(connection) => set(&connection.stream.lock()),
+        }
     }
 }
 
@@ -163,60 +198,4 @@ impl Drop for Link {
 pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
-}
-
-impl AsyncRead for Socket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let filled_before = buffer.filled().len();
-        let result = ready!(Pin::new(&mut *self.stream.lock()).poll_read(cx, buffer));
-        self.is_eof = buffer.filled().len() == filled_before;
-        if self.is_eof && self.is_broken {
-            // Wakes the write that was held back, so that it now reports its failure.
-            cx.waker().wake_by_ref();
-        }
-        Poll::Ready(result)
-    }
-}
-
-impl AsyncWrite for Socket {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
-    }
-
-    /// A task that refuses an upload responds and closes the connection. hyper would drop that
-    /// response after a failed write, so the failure is held back until everything was read.
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let result = ready!(Pin::new(&mut *self.stream.lock()).poll_write_vectored(cx, slices));
-        self.is_broken = result.as_ref().is_err_and(|error| {
-            matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
-        });
-        if self.is_broken && !self.is_eof {
-            return Poll::Pending; // `poll_read` wakes it at the end of the input.
-        }
-        Poll::Ready(result)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(())) // A TCP stream buffers nothing in user space.
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream.lock()).poll_shutdown(cx)
-    }
 }

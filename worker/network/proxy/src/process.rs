@@ -35,13 +35,13 @@ use crate::clients::Clients;
 use crate::connection::{ACCEPT_PAUSE, accept};
 use crate::state::State;
 use crate::task::Task;
+use crate::threads::Threads;
 use crate::{privileges, tls};
 
 /// The OOM killer selects the proxy after containers, but before the daemon, because clients
 /// determine how much memory it uses.
 const OOM_SCORE_ADJ: i16 = -400;
 
-const THREADS_MAX: usize = 16;
 const CONNECTIONS_MAX: u64 = 20_000;
 /// Interval of [`sweep`], which enforces the time limits of connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,6 +61,7 @@ struct Process {
     /// Checksum of this program, by which the daemon sees whether it must be replaced.
     release: String,
     tls: TlsAcceptor,
+    threads: &'static Threads,
     listeners: Vec<OwnedFd>,
     acceptors: JoinSet<()>,
     /// The nodes that gossip reports as unreachable.
@@ -87,12 +88,7 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
     let bound = fd_socket::bind(socket)
         .with_context(|| format!("failed to listen on {}", socket.display()));
     let control = privileges::give_up().context("failed to give up privileges").and(bound);
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads.min(THREADS_MAX))
-        .thread_name(PROGRAM)
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         detach::ignore_signals()?;
         let failure = control.as_ref().err().map(|error| format!("{error:#}"));
@@ -142,6 +138,7 @@ impl Process {
             state,
             release: release.to_owned(),
             tls: tls::acceptor(state)?,
+            threads: Box::leak(Box::new(Threads::start()?)),
             listeners: Vec::new(),
             acceptors: JoinSet::new(),
             lost_nodes: HashSet::new(),
@@ -236,7 +233,8 @@ impl Process {
         self.listeners = sockets;
         for (socket, is_tls) in self.listeners.iter().zip(tls_flags) {
             let listener = TcpListener::from_std(socket.try_clone()?.into())?;
-            self.acceptors.spawn(accept(self.state, listener, is_tls.then(|| self.tls.clone())));
+            let tls = is_tls.then(|| self.tls.clone());
+            self.acceptors.spawn(accept(self.state, self.threads, listener, tls));
         }
         Ok(())
     }

@@ -128,25 +128,34 @@ impl Task {
     }
 
     /// The most recently used connection that fits the route, and has idled for one of the `times`.
+    /// One of another thread is only taken if this thread has none.
     pub(crate) fn take_idle(
         &self,
         route: &Route,
         times: Range<Duration>,
         now: Instant,
     ) -> Option<Link> {
+        let this_thread = std::thread::current().id();
         let mut guard = self.idle.lock();
         let idle = guard.as_mut()?;
-        let index = idle.iter().rposition(|entry| {
-            now - entry.last_use >= times.start && entry.link.is_ready_for(route)
-        })?;
-        (now - idle[index].last_use < times.end).then(|| idle.remove(index).link)
+        let fits = |entry: &IdleLink| {
+            times.contains(&(now - entry.last_use)) && entry.link.is_ready_for(route)
+        };
+        match idle.iter().rposition(|entry| entry.link.thread() == this_thread && fits(entry)) {
+            Some(index) => Some(idle.remove(index).link),
+            None => {
+                let link = idle.remove(idle.iter().rposition(fits)?).link;
+                drop(guard);
+                link.move_to_this_thread().ok() // After an error, the caller opens a new one.
+            }
+        }
     }
 
     /// Called each second: counts down the silence, and closes old idle connections.
     pub(crate) fn sweep(&self, now: Instant) {
         self.silent_sweeps_left.update(Relaxed, Relaxed, |left| left.saturating_sub(1));
         if let Some(idle) = &mut *self.idle.lock() {
-            idle.retain(|entry| !entry.link.is_closed() && now - entry.last_use < IDLE_TIMEOUT);
+            idle.retain(|entry| entry.link.is_reusable() && now - entry.last_use < IDLE_TIMEOUT);
         }
     }
 }

@@ -2,20 +2,16 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll};
+use std::time::Instant;
 
 use bytes::Bytes;
-use http::{Request, StatusCode, Version};
+use http::Version;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use crate::headers;
 use crate::refusal::Refusal;
-
-/// How long the body is held back for a task that ignores `Expect`. curl and Go wait as long.
-const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 
 /// The body of a request. The default is empty.
 #[derive(Default)]
@@ -23,9 +19,6 @@ pub(crate) struct Upload {
     /// `None` if the body is empty.
     body: Option<(Incoming, Progress)>,
     is_http2: bool,
-    /// Completes when the task has answered `Expect: 100-continue`. The body is not read before,
-    /// because hyper sends `100 Continue` to the client at the first read.
-    consent: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 /// The state of an upload, shared with the code that waits for the response.
@@ -55,23 +48,7 @@ impl Upload {
         Self {
             body: (!body.is_end_stream()).then(|| (body, Arc::new(Mutex::new(initial())))),
             is_http2: version == Version::HTTP_2,
-            consent: None,
         }
-    }
-
-    /// Holds back the body of a request until the task has answered with `100 Continue`.
-    pub(crate) fn hold_until_continue(request: &mut Request<Self>) {
-        let sender = Arc::new(Notify::new());
-        let receiver = Arc::clone(&sender);
-        hyper::ext::on_informational(request, move |response| {
-            if response.status() == StatusCode::CONTINUE {
-                sender.notify_one();
-            }
-        });
-        request.body_mut().consent = Some(Box::pin(async move {
-            // Servers may ignore the header.
-            let _ = tokio::time::timeout(CONTINUE_WAIT, receiver.notified()).await;
-        }));
     }
 
     pub(crate) fn progress(&self) -> Option<Progress> {
@@ -87,10 +64,6 @@ impl Body for Upload {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Refusal>>> {
-        if let Some(consent) = &mut self.consent {
-            ready!(consent.as_mut().poll(cx));
-            self.consent = None;
-        }
         let is_http2 = self.is_http2;
         let Some((body, progress)) = &mut self.body else { return Poll::Ready(None) };
         let Poll::Ready(polled) = Pin::new(&mut *body).poll_frame(cx) else {

@@ -93,11 +93,15 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },
     Measurement { name: "releases", peer: None, run: releases::measure },
-    Measurement { name: "routes", peer: Some(routes::load::with_all), run: routes::measure },
+    Measurement {
+        name: "routes",
+        peer: Some(routes::load::with_caddy_and_traefik),
+        run: routes::measure,
+    },
     Measurement {
         name: "proxy",
         peer: Some(routes::load::options::with_nginx),
-        run: routes::load::with_nginx,
+        run: routes::load::with_nginx_and_haproxy,
     },
     Measurement { name: "tenfold", peer: None, run: tenfold::measure },
     Measurement { name: "full", peer: None, run: tenfold::full_swarm },

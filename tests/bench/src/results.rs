@@ -65,8 +65,6 @@ const TARGETS: &[Target] = &[
     target("swarm-proxy.password.h2load_to_nginx.password.h2load", 1.0),
     target("swarm-proxy.bcrypt.wrk_to_nginx.bcrypt.wrk", 1.0),
     target("swarm-proxy.bcrypt.h2load_to_nginx.bcrypt.h2load", 1.0),
-    target("swarm-proxy.gzip.wrk_to_nginx.gzip.wrk", 1.0),
-    target("swarm-proxy.gzip.h2load_to_nginx.gzip.h2load", 1.0),
     target("dashboard.overview", 1.0),
     target("dashboard.change", 1.0),
     target("dashboard.manager_open.difference", 1.0).with_reference("dashboard.manager_closed"),

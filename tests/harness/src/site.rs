@@ -24,12 +24,13 @@ const HTTPS_PORT: u16 = 443;
 pub struct Site {
     host: String,
     tls: Option<Arc<ClientConfig>>,
+    https_port: u16,
 }
 
 impl Site {
     #[must_use]
     pub fn http(host: &str) -> Self {
-        Self { host: host.to_owned(), tls: None }
+        Self { host: host.to_owned(), tls: None, https_port: HTTPS_PORT }
     }
 
     /// Trusts only the certificate in this file.
@@ -41,6 +42,12 @@ impl Site {
         // A resumed session would not show the certificate that the node presents now.
         config.resumption = Resumption::disabled();
         Ok(Self { tls: Some(Arc::new(config)), ..Self::http(host) })
+    }
+
+    /// The same host behind another proxy.
+    #[must_use]
+    pub fn with_https_port(&self, https_port: u16) -> Self {
+        Self { https_port, ..self.clone() }
     }
 
     /// Sends a request such as `GET /`, with headers such as `Cookie: a=1`.
@@ -104,7 +111,7 @@ impl Site {
     fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {
         let config = self.tls.clone().context("the site has no TLS")?;
         let connection = ClientConnection::new(config, self.host.clone().try_into()?)?;
-        let mut stream = StreamOwned::new(connection, connect(node, HTTPS_PORT, IO_TIMEOUT)?);
+        let mut stream = StreamOwned::new(connection, connect(node, self.https_port, IO_TIMEOUT)?);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }

@@ -42,7 +42,7 @@ pub struct Head {
     pub keeps_alive: bool,
 }
 
-/// What comes next in the body. The numbers are the missing bytes, and never 0.
+/// The next part of the body. The numbers are the missing bytes, and never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decoder {
     Length(u64),

@@ -19,6 +19,7 @@ use crate::answer::{Peer, answer};
 use crate::batch::Batched;
 use crate::clients::Admission;
 use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
+use crate::socket::Socket;
 use crate::state::State;
 use crate::threads::Threads;
 use crate::{headers, preamble};
@@ -148,7 +149,7 @@ async fn handshake(
         logins: Arc::default(),
     };
     let Some(tls) = tls else { return Some((peer, Box::pin(stream))) };
-    let stream = tls.accept(stream).await.ok()?;
+    let stream = tls.accept(Socket::new(stream)).await.ok()?;
     let (_, session) = stream.get_ref();
     let name = session.server_name();
     peer.server_name = name.map(|name| name.trim_end_matches('.').to_owned());

@@ -30,6 +30,7 @@ pub mod process;
 mod redirect;
 pub mod refusal;
 pub mod routes;
+mod socket;
 mod state;
 pub mod target;
 mod task;

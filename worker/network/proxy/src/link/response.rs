@@ -234,3 +234,67 @@ fn take_trailers(input: &mut Bytes) -> Result<Option<HeaderMap>, Invalid> {
         Status::Partial => Err(Invalid::LargeHead),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn input(text: &str) -> Bytes {
+        text.replace('|', "\r\n").into()
+    }
+
+    #[test]
+    fn head_decides_where_the_body_ends_and_whether_the_link_is_kept() {
+        use Decoder::{ChunkSize, Complete, Length, UntilClose};
+        let chunked = "transfer-encoding: chunked";
+        for (head, expected) in [
+            ("1.1 200 OK|content-length: 2, 2", Ok((Length(2), true))),
+            ("1.1 200 OK|content-length: 0|connection: a, Close", Ok((Complete, false))),
+            ("1.1 200 OK", Ok((UntilClose, false))),
+            ("1.1 304 Not Modified|content-length: 2", Ok((Complete, true))),
+            ("1.1 101 Switching Protocols", Ok((Complete, false))),
+            ("1.0 200 OK|content-length: 2", Ok((Length(2), false))),
+            ("1.0 200 OK|content-length: 2|connection: keep-alive", Ok((Length(2), true))),
+            (&format!("1.1 200 OK|{chunked}"), Ok((ChunkSize, true))),
+            (&format!("1.1 200 OK|{chunked}|content-length: 2"), Ok((ChunkSize, false))),
+            (&format!("1.0 200 OK|{chunked}"), Err(Invalid::Coding)),
+            ("1.1 200 OK|transfer-encoding: gzip", Err(Invalid::Coding)),
+            ("1.1 200 OK|content-length: 1|content-length: 2", Err(Invalid::Length)),
+            ("1.1 200 OK|content-length: +1", Err(Invalid::Length)),
+            ("1.1 200 OK|content-length: ", Err(Invalid::Length)),
+            ("1.1 200 OK|content-length: 9223372036854775808", Err(Invalid::Length)),
+            (&format!("1.1 200 OK|x: {}", "x".repeat(64 << 10)), Err(Invalid::LargeHead)),
+        ] {
+            let parsed = parse_head(&mut input(&format!("HTTP/{head}||")), &Method::GET);
+            let result = parsed.map(Option::unwrap).map(|head| (head.body, head.keeps_alive));
+            assert_eq!(result, expected, "{head}");
+        }
+    }
+
+    #[test]
+    fn only_exact_chunks_are_accepted() {
+        let decode = |text: &str| {
+            let mut rest = input(text);
+            let mut decoder = Decoder::ChunkSize;
+            let mut content = String::new();
+            while let Some(frame) = decoder.decode(&mut rest).ok()? {
+                content +=
+                    frame.data_ref().map_or("+trailers", |data| str::from_utf8(data).unwrap());
+            }
+            Some((content, decoder.is_complete()))
+        };
+        for (text, content, is_complete) in [
+            ("2|ab|1 ;x=y|c|0||next", "abc", true),
+            ("02|ab|000|sum: 1||", "ab+trailers", true),
+            ("2|ab|0|", "ab", false),
+            ("A|ab", "ab", false),
+        ] {
+            assert_eq!(decode(text), Some((content.to_owned(), is_complete)), "{text}");
+        }
+        let endless_line = format!("1;{}", "x".repeat(CHUNK_LINES_BYTES_MAX));
+        for text in ["|", "+1|a|", "1\na|", "1;\r;|a|", "1|ab|", "8000000000000000|", &endless_line]
+        {
+            assert_eq!(decode(text), None, "{text}");
+        }
+    }
+}

@@ -2,7 +2,7 @@
 //! `node!()` routes `a.test` and, with TLS, `s.test` to task 1; `change` edits the first service.
 //! Requests are text with `\n` for CRLF. A task responds like `/path {HEADERS} 2 bytes`.
 
-use test_machine::{short_or_long, until};
+use test_machine::{short_or_long, until, with_timeout};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -169,5 +169,30 @@ async fn task_that_closes_connections_without_notice_loses_no_request() {
             assert_has(&exchange(request).await, " 200 OK");
         };
         tokio::join!(post, answer);
+    }
+}
+
+#[tokio::test]
+async fn bytes_after_a_response_reach_no_other_visitor() {
+    let mut node = node!();
+    let listener = TcpListener::bind("127.0.1.1:9").await.unwrap(); // The address of task 1.
+    node.change(|service| service.routes[0].port = 9).await;
+    let surplus = "HTTP/1.1 200 OK\ncontent-length: 7\n\nsurplus";
+    let mut open_streams = Vec::new();
+    for (at_once, later) in [(surplus, ""), ("", surplus), ("", "")] {
+        let answer = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            read_until(&mut stream, "\r\n\r\n").await;
+            write(&mut stream, &format!("HTTP/1.1 200 OK\ncontent-length: 3\n\nown{at_once}"))
+                .await;
+            stream
+        };
+        let (response, mut stream) = tokio::join!(get("/", ""), with_timeout(answer));
+        assert!(response.ends_with("\nown"), "{response}");
+        if !later.is_empty() {
+            write(&mut stream, later).await;
+            read_all(&mut stream).await; // Fails unless the proxy closes the idle connection.
+        }
+        open_streams.push(stream);
     }
 }

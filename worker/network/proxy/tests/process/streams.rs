@@ -8,9 +8,11 @@ use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use test_machine::{short_or_long, with_timeout};
+use tokio::io::copy;
+use tokio::net::TcpListener;
 
 use crate::client::{
-    assert_echoes, assert_has, open_websocket, read_all, read_until, send, text_body, write,
+    assert_echoes, assert_has, get, open_websocket, read_all, read_until, send, text_body, write,
 };
 use crate::node::{service, task};
 
@@ -87,5 +89,32 @@ async fn thousand_websockets_survive_hundred_changes() {
     }
     for socket in &mut sockets {
         assert_echoes(socket).await;
+    }
+}
+
+#[tokio::test]
+async fn endless_downloads_starve_no_other_connection() {
+    let mut node = node!();
+    let listener = TcpListener::bind("127.0.1.2:9").await.unwrap(); // The address of task 2.
+    let mut endless = service("endless.test", "", 2);
+    endless.routes[0].port = 9;
+    endless.routes[0].compresses = true; // The proxy is then slower than the task and the client.
+    node.table.services.push(endless);
+    node.apply().await;
+    // One for each thread of the proxy.
+    for _ in 0..std::thread::available_parallelism().unwrap().get().min(16) {
+        let mut client =
+            send("GET / HTTP/1.1\nhost: endless.test\naccept-encoding: gzip\n\n").await;
+        let (mut task, _) = listener.accept().await.unwrap();
+        write(&mut task, "HTTP/1.1 200 OK\ncontent-type: text/plain\n\n").await;
+        node.background.spawn(async move {
+            let mut text = tokio::io::repeat(b'x');
+            let mut sink = tokio::io::sink();
+            // Both only end with the test.
+            let _ = tokio::join!(copy(&mut text, &mut task), copy(&mut client, &mut sink));
+        });
+    }
+    for _ in 0..20 {
+        assert_has(&get("/", "").await, "1.1 200");
     }
 }

@@ -68,7 +68,7 @@ pub(super) fn prepare_nginx(lab: &Lab, name: &str, servers: &str) -> Result<Stri
          http {{ access_log off; keepalive_requests 1000000; {paths} {servers} }}"
     );
     std::fs::write(lab.dir().join(format!("{name}.conf")), config)?;
-    Ok(format!("{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf"))
+    Ok(format!("{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf 2>{name}.errors"))
 }
 
 fn nginx_servers(task: IpAddr, locations: &str) -> String {

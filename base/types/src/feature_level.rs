@@ -57,7 +57,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 12 | deployers, notifications |
 /// | 13 | the firewall for the containers of deployers, stacks with Compose's rules, one-off jobs, the heartbeat, the port of WireGuard, the retention of logs; on nodes also the logs of removed tasks, the history of usage, the origins of tags, spare copies, and loads and saves for clients |
 /// | 14 | redirects, protections, compression and error pages of routes; certificates by DNS |
-/// | 15 | certificates by DNS with version 5 of lego, fixed addresses, sidecars, routes to the network of a node |
+/// | 15 | certificates by DNS with version 5 of lego, fixed addresses, sidecars, routes to the network of a node, moves of stacks, the backup options `paths` and `exclude` |
 pub const FEATURE_LEVEL: u32 = 15;
 
 /// The feature level that managers and nodes need for fixed addresses. Slots only begin to keep their

@@ -9,8 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, UPGRADE,
-    WWW_AUTHENTICATE,
+    AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, EXPECT, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
@@ -326,12 +325,6 @@ fn to_outgoing(
     head.version = Version::HTTP_11;
     if let Some(protocol) = protocol.filter(|_| body.size_hint().exact().is_some()) {
         headers::set_upgrade(&mut head.headers, protocol);
-    }
-    // The task reads exactly the length that is sent, whatever the client has announced.
-    if head.headers.remove(CONTENT_LENGTH).is_some()
-        && let Some(length) = body.size_hint().exact()
-    {
-        head.headers.insert(CONTENT_LENGTH, length.into());
     }
     let is_of_service = |task: &_| route.balancer.tasks().any(|own| Arc::ptr_eq(own, task));
     Ok(Outgoing {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::header::{CONNECTION, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::uri::Scheme;
 use http::{Request, Response, Version};
@@ -80,6 +80,12 @@ impl Connection {
         head.version = Version::HTTP_2;
         for name in [CONNECTION, EXPECT, TRANSFER_ENCODING, UPGRADE] {
             head.headers.remove(name);
+        }
+        // The task reads exactly the length that is sent, whatever the client has announced.
+        if head.headers.remove(CONTENT_LENGTH).is_some()
+            && let Some(length) = body.size_hint().exact()
+        {
+            head.headers.insert(CONTENT_LENGTH, length.into());
         }
         let request = Request::from_parts(head, body);
         self.responding = Some(Box::pin(self.sender.try_send_request(request)));

@@ -51,7 +51,7 @@ pub enum Limit {
     Steps(Vec<String>),
 }
 
-/// A broken promise that is not in the list of known failures.
+/// A broken promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The story up to the step that has failed.
@@ -68,8 +68,6 @@ struct Run<'a> {
     is_aborted: Arc<AtomicBool>,
     step_count: usize,
     failures: Vec<Failure>,
-    /// The names of the known failures that have occurred.
-    known: BTreeSet<&'a str>,
 }
 
 /// Runs stories, and prints each step and a summary.
@@ -90,7 +88,6 @@ pub fn run(seed: u64, limit: Limit) -> Result<Vec<Failure>> {
         is_aborted: crate::run::cluster::abort_on_signals()?,
         step_count: 0,
         failures: Vec::new(),
-        known: BTreeSet::new(),
     };
     let mut failed_stories = 0;
     for number in 1.. {
@@ -173,24 +170,13 @@ impl<'a> Run<'a> {
         {
             self.print(&format!("{} ({})", step.name, self.table.names(settings).join(", ")));
             steps.push(step.name.clone());
-            let mut result = team.take(step, settings);
+            let result = team.take(step, settings);
             if self.is_aborted.load(Ordering::Relaxed) {
                 break;
             }
             self.step_count += 1;
             self.chooser.record(step, settings);
-            let known = self.table.known_failure(step, settings, &result.violations);
-            if let Some(known) = known {
-                self.print(&format!("  known failure: {}", known.description));
-                self.known.insert(&known.name);
-                result.violations.retain(|violation| !violation.message.contains(&known.symptom));
-            }
-            if let Some(known) = known.filter(|_| !result.can_continue) {
-                self.chooser.avoid(step, known.setting);
-                result = team.repair(known);
-            } else {
-                settings = step.after(settings);
-            }
+            settings = step.after(settings);
             for violation in result.violations {
                 self.print(&format!("  FAILED {}: {}", violation.checker, violation.message));
                 self.failures.push(Failure { steps: steps.clone(), violation });
@@ -215,9 +201,6 @@ impl<'a> Run<'a> {
             self.step_count,
             tried * 100 / possible
         );
-        for name in &self.known {
-            println!("Known failure: {name}");
-        }
         let mut printed = BTreeSet::new();
         for Failure { steps, violation } in &self.failures {
             let Violation { checker, message, .. } = violation;

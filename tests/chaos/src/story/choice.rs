@@ -20,8 +20,6 @@ pub(super) struct Chooser<'a> {
     tried: Vec<Settings>,
     /// Like the rest of `possible`, but it is filled again when all pairs were tried.
     wanted: Vec<Settings>,
-    /// Those with which the step fails, and therefore begins no setting.
-    avoided: Vec<Settings>,
 }
 
 impl<'a> Chooser<'a> {
@@ -33,7 +31,6 @@ impl<'a> Chooser<'a> {
             possible: none.clone(),
             tried: none.clone(),
             wanted: none.clone(),
-            avoided: none.clone(),
         };
         let mut possible = none;
         chooser.search(table.initial, |step, settings| {
@@ -67,30 +64,18 @@ impl<'a> Chooser<'a> {
         self.wanted[step.index] &= !settings;
     }
 
-    /// Keeps a known failure from being tried again and again for the settings of its step.
-    pub(super) fn avoid(&mut self, step: &Step, setting: Settings) {
-        if step.begins != 0 {
-            self.avoided[step.index] |= setting;
-        }
-    }
-
     /// The numbers of tried and of possible pairs.
     pub(super) fn coverage(&self) -> (u32, u32) {
         let count = |list: &[Settings]| list.iter().map(|settings| settings.count_ones()).sum();
         (count(&self.tried), count(&self.possible))
     }
 
-    /// Whether all pairs were tried, except those that a known failure hides.
     pub(super) fn is_complete(&self) -> bool {
-        let is_untried = |step: &Step, settings: Settings| settings & !self.tried[step.index] != 0;
-        self.search(self.table.initial, is_untried).is_none()
+        self.tried == self.possible
     }
 
     fn steps(&self, settings: Settings) -> impl Iterator<Item = &'a Step> {
-        let steps = self.table.steps.iter();
-        steps.filter(move |step| {
-            step.is_possible(settings) && self.avoided[step.index] & settings == 0
-        })
+        self.table.steps.iter().filter(move |step| step.is_possible(settings))
     }
 
     fn gain(&self, step: &Step, settings: Settings) -> usize {

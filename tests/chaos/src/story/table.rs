@@ -1,11 +1,9 @@
-//! Reads the table of steps and the list of known failures. `story/steps.txt` explains the format.
+//! Reads the table of steps. `story/steps.txt` explains the format.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-
-use crate::check::Violation;
 
 /// A set of settings. Bit N stands for entry N of [`Table::settings`].
 pub(super) type Settings = u32;
@@ -22,7 +20,6 @@ pub(super) struct Table {
     /// The settings that end with the next deployment.
     transient: Settings,
     pub(super) steps: Vec<Step>,
-    known: Vec<KnownFailure>,
 }
 
 #[derive(Debug, Default)]
@@ -79,18 +76,6 @@ pub(super) enum Verb {
     Save,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct KnownFailure {
-    pub(super) name: String,
-    pub(super) description: String,
-    pub(super) setting: Settings,
-    step: usize,
-    /// Part of the message of a violation.
-    pub(super) symptom: String,
-    /// The commands after which the site works, and has the settings from before the step.
-    pub(super) repair: Vec<String>,
-}
-
 impl Step {
     pub(super) fn is_possible(&self, settings: Settings) -> bool {
         settings & self.needs == self.needs && settings & self.excludes == 0
@@ -135,9 +120,7 @@ impl Table {
             std::fs::read_to_string(&path).with_context(|| path.display().to_string())
         };
         let mut table = Self { setup: read("setup.sh")?, ..Self::default() };
-        for name in ["steps.txt", "known-failures.txt"] {
-            table.add(&read(name)?).context(name)?;
-        }
+        table.add(&read("steps.txt")?).context("steps.txt")?;
         Ok(table)
     }
 
@@ -169,7 +152,6 @@ impl Table {
                 self.settings.push(Setting { name, ..Setting::default() });
             }
             "step" => self.steps.push(Step { name, index: self.steps.len(), ..Step::default() }),
-            "failure" => self.known.push(KnownFailure { name, ..KnownFailure::default() }),
             "omit" => {} // It is for `cargo xtask rules`, like the key `guide`.
             _ => bail!("unknown kind of entry {block:?}"),
         }
@@ -188,18 +170,6 @@ impl Table {
                 Ok(())
             }
             "step" => self.set_in_step(key, value),
-            "failure" => {
-                let index = self.known.len() - 1;
-                match key {
-                    "setting" => self.known[index].setting = self.settings_named(value)?,
-                    "step" => self.known[index].step = self.step(value)?.index,
-                    "symptom" => value.clone_into(&mut self.known[index].symptom),
-                    "means" => value.clone_into(&mut self.known[index].description),
-                    "repair" => self.known[index].repair.push(value.to_owned()),
-                    _ => bail!("unknown key {key:?}"),
-                }
-                Ok(())
-            }
             _ => bail!("the line belongs to no entry"),
         }
     }
@@ -266,39 +236,11 @@ impl Table {
         price.warns.extend_from_slice(&step.price.says);
         price
     }
-
-    pub(super) fn known_failure(
-        &self,
-        step: &Step,
-        settings: Settings,
-        violations: &[Violation],
-    ) -> Option<&KnownFailure> {
-        self.known.iter().find(|known| {
-            let has_symptom = violations.iter().any(|found| found.message.contains(&known.symptom));
-            known.step == step.index && settings & known.setting != 0 && has_symptom
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn known_failure_needs_its_setting_its_step_and_its_symptom() {
-        let mut table = Table::default();
-        let text =
-            "setting a\nsetting b\nstep x\nstep y\nfailure f\n setting b\n step y\n symptom 503";
-        table.add(text).unwrap();
-        let is_known = |step: usize, settings, message: &str| {
-            let violation = Violation { checker: "", at: Duration::ZERO, message: message.into() };
-            table.known_failure(&table.steps[step], settings, &[violation]).is_some()
-        };
-        assert!(is_known(1, 0b11, "status 503"));
-        assert!(!is_known(0, 0b11, "status 503"));
-        assert!(!is_known(1, 0b01, "status 503"));
-        assert!(!is_known(1, 0b11, "a lost row"));
-    }
 
     #[test]
     fn mistyped_lines_are_rejected() {

@@ -11,7 +11,7 @@ use harness::Finished;
 
 use super::judge::{self, Tasks};
 use super::laptop::Laptop;
-use super::table::{DEPLOY, KnownFailure, Price, Settings, Step, Table, Verb};
+use super::table::{DEPLOY, Price, Settings, Step, Table, Verb};
 use super::visitors::Visitors;
 use crate::check::Violation;
 use crate::history::{Outcome, RequestKind, Time};
@@ -93,29 +93,11 @@ impl<'a> Team<'a> {
         let result = self.take_and_check(step);
         let now = self.epoch.elapsed();
         self.earlier_findings.extend(self.price.finds.iter().map(|text| (now, text.clone())));
-        self.conclude(result)
-    }
-
-    fn conclude(&mut self, result: Result<()>) -> StepResult {
         self.report(WORKS, result.as_ref().err().map(|error| format!("{error:#}")));
         StepResult {
             violations: std::mem::take(&mut self.violations),
             can_continue: result.is_ok(),
         }
-    }
-
-    /// Undoes a known failure, after which the site must work again.
-    pub(super) fn repair(&mut self, known: &KnownFailure) -> StepResult {
-        self.laptop.note(&format!("\n# The repair of the known failure {}", known.name));
-        let result = known.repair.iter().try_for_each(|command| {
-            self.laptop.enter(command).and_then(|finished| ensure_success(command, &finished))
-        });
-        if !known.repair.is_empty() {
-            // The outage may have caused any finding, and each text contains the empty one.
-            self.earlier_findings.push((self.epoch.elapsed(), String::new()));
-        }
-        let resumed = result.and_then(|()| self.resume());
-        self.conclude(resumed.context("the repair of a known failure has failed"))
     }
 
     /// Waits until the site works, and excuses all that has happened before.

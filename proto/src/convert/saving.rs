@@ -11,7 +11,7 @@ use crate::control::{self, written_data};
 messages! {
     omitted SavePlan = control::SavePlan { data, kept_images }
         + saved: SavedCopy {
-            deployment = deployment, deployed_at = deployed_at, images = images,
+            deployment = deployment, deployed_at = deployed_at,
             is_retry = is_retry, is_rollback = is_rollback,
         }
 }

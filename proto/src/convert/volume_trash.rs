@@ -17,7 +17,6 @@ impl From<&SavedCopy> for daemon::SavedCopy {
         Self {
             deployment: saved.deployment,
             deployed_at: saved.deployed_at.0,
-            images: saved.images.clone(),
             is_retry: saved.is_retry,
             is_rollback: saved.is_rollback,
         }
@@ -29,7 +28,6 @@ impl From<daemon::SavedCopy> for SavedCopy {
         Self {
             deployment: message.deployment,
             deployed_at: Timestamp(message.deployed_at),
-            images: message.images,
             is_retry: message.is_retry,
             is_rollback: message.is_rollback,
         }

@@ -1094,8 +1094,6 @@ pub struct SavePlan {
     pub deployment: u64,
     #[prost(uint64, tag = "4")]
     pub deployed_at: u64,
-    #[prost(string, tag = "5")]
-    pub images: ::prost::alloc::string::String,
     #[prost(bool, tag = "6")]
     pub is_retry: bool,
     #[prost(bool, tag = "7")]

@@ -927,15 +927,12 @@ pub mod trash_entry {
     }
 }
 /// The deployment that a stack had when its volume was copied.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SavedCopy {
     #[prost(uint64, tag = "1")]
     pub deployment: u64,
     #[prost(uint64, tag = "2")]
     pub deployed_at: u64,
-    /// A hash of its images.
-    #[prost(string, tag = "3")]
-    pub images: ::prost::alloc::string::String,
     /// The deployment has not succeeded, so it may have changed the data.
     #[prost(bool, tag = "4")]
     pub is_retry: bool,

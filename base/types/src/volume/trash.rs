@@ -55,8 +55,6 @@ pub struct SavedCopy {
     pub deployment: u64,
     /// Its time of creation, by the clock of the managers.
     pub deployed_at: Timestamp,
-    /// A hash of its images, which nodes do not interpret.
-    pub images: String,
     /// Whether that deployment has not succeeded. It may then have changed the data, so this copy
     /// never displaces the one from before the first attempt.
     pub is_retry: bool,

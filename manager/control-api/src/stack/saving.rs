@@ -7,9 +7,8 @@ use store::Action;
 use types::deployer::PENDING_BUILD_LABEL;
 use types::deployment::{Deployment, Outcome};
 use types::stack::saving::{SavePlan, Storage, WrittenData};
-use types::stack::volumes::hash;
 use types::volume_trash::SavedCopy;
-use types::{Service, ServiceSpec, Timestamp};
+use types::{Service, Timestamp};
 use volumes::Volumes;
 
 use super::draft::Draft;
@@ -66,12 +65,11 @@ fn migrates(stored: Option<&Service>, new: &Service) -> bool {
 
 fn present_deployment(draft: &Draft<'_>) -> SavedCopy {
     let Draft { before, state, stack, .. } = draft;
-    let specs = Vec::from_iter(stack_services(before, stack).map(|service| &service.spec));
+    let is_first = stack_services(before, stack).next().is_none();
     let present = present_entry(before, state, stack);
     SavedCopy {
-        deployment: if specs.is_empty() { 0 } else { present.deployment.number },
+        deployment: if is_first { 0 } else { present.deployment.number },
         deployed_at: present.deployment.created_at,
-        images: images_hash(specs),
         is_retry: is_retry(&present.deployment, present.outcome, draft.api.system.now()),
         is_rollback: present.deployment.restores.is_some(),
     }
@@ -85,13 +83,6 @@ fn is_retry(present: &Deployment, outcome: Outcome, now: Timestamp) -> bool {
         && present.replaced != Outcome::Succeeded
         && now.since(present.created_at) < RETRY_TIME_MAX;
     outcome != Outcome::Succeeded || is_between_attempts
-}
-
-/// Identifies the images of services. Their order and their other settings do not count.
-pub(super) fn images_hash<'a>(specs: impl IntoIterator<Item = &'a ServiceSpec>) -> String {
-    let line = |spec: &ServiceSpec| format!("{} {}\n", spec.name, spec.task.container.image);
-    let lines: BTreeSet<String> = specs.into_iter().map(line).collect();
-    hash(&String::from_iter(lines))
 }
 
 #[cfg(test)]

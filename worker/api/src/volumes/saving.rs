@@ -34,8 +34,6 @@ use super::{Volumes, pause};
 use crate::{ContainerParts, Error, ErrorKind, require_container_parts};
 
 const NAMES_MAX: usize = 1000;
-/// Maximum length of a hash of images.
-const IMAGES_BYTES_MAX: usize = 64;
 /// How long a backup, an export or a starting container may delay the save.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUSY_POLL: Duration = Duration::from_millis(100);
@@ -122,11 +120,9 @@ impl From<volume::Error> for Omission {
 impl Volumes {
     /// Copies volumes into the trash, and starts their scheduled backups from the same moment.
     pub async fn save(&self, request: SaveRequest) -> Result<SaveReport, Error> {
-        if request.names.len() > NAMES_MAX || request.saved.images.len() > IMAGES_BYTES_MAX {
-            return Err(ErrorKind::Invalid.error(format!(
-                "a deployment saves at most {NAMES_MAX} volumes of a node, and the hash of its \
-                 images has at most {IMAGES_BYTES_MAX} bytes"
-            )));
+        if request.names.len() > NAMES_MAX {
+            let problem = format!("a deployment saves at most {NAMES_MAX} volumes of a node");
+            return Err(ErrorKind::Invalid.error(problem));
         }
         let parts = require_container_parts(self.parts.as_ref())?.clone();
         self.note_stopped_containers().await?;

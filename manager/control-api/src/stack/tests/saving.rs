@@ -5,7 +5,6 @@ use types::stack::saving::Storage;
 
 use super::rules::{accept, add_volume, request, swarm};
 use super::*;
-use crate::stack::saving::images_hash;
 
 #[tokio::test]
 async fn only_new_images_and_migrations_stop_for_the_written_data() {
@@ -39,8 +38,6 @@ async fn only_new_images_and_migrations_stop_for_the_written_data() {
         let is_stored = fixture.store.state().version() != before.version();
         assert_eq!(is_stored, expected.is_empty() && old != new, "{old:?} to {new:?}");
         if !expected.is_empty() {
-            let specs = before.services_of_stack("s").map(|service| &service.spec);
-            assert_eq!(saving.saved.images, images_hash(specs));
             assert_eq!(saving.saved.deployment, u64::from(!old.is_empty()));
         }
     }

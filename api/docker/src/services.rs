@@ -1,7 +1,7 @@
 //! Calls about services. To *pin* an image is to add its digest to its name, so that all nodes run
 //! the same image. The option `no_resolve` turns that off.
 
-use control_api::{ControlApi, ImageOptions, UpdateService, UpdateTo};
+use control_api::{ControlApi, ImageOptions, ImageSource, UpdateService, UpdateTo};
 use http::StatusCode;
 use seal::Plain;
 use serde_json::json;
@@ -169,7 +169,7 @@ fn image_options(
         sealed.map_err(|error| Error::internal(error.to_string()))
     });
     Ok(ImageOptions {
-        needs_registry: false,
+        source: ImageSource::Any,
         no_resolve: request.version >= CLIENTS_PIN_SINCE,
         credentials: sealed_credentials.transpose()?,
         store_credentials: true,

@@ -1,7 +1,8 @@
 //! RPCs for services, and for their tasks, logs and HTTP routes.
 
 use control_api::{
-    ControlApi, Error, ImageOptions, ServiceProgress, ServiceView, UpdateService, UpdateTo,
+    ControlApi, Error, ImageOptions, ImageSource, ServiceProgress, ServiceView, UpdateService,
+    UpdateTo,
 };
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -247,7 +248,7 @@ fn update_from_wire(request: wire::UpdateServiceRequest) -> Result<UpdateService
 fn image_options_from_wire(options: Option<wire::ImageOptions>) -> ImageOptions {
     let options = options.unwrap_or_default();
     ImageOptions {
-        needs_registry: false,
+        source: ImageSource::Any,
         no_resolve: options.no_resolve,
         credentials: options.credentials,
         store_credentials: options.store_credentials,

@@ -56,8 +56,19 @@ pub struct ImageOptions {
     pub credentials: Option<Vec<u8>>,
     /// Store the credentials with the service, so that its nodes can use them.
     pub store_credentials: bool,
-    /// Fail if the registry does not provide the image, instead of using one that the swarm knows.
-    pub needs_registry: bool,
+    pub source: ImageSource,
+}
+
+/// The place from which the image of a service can come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ImageSource {
+    /// Its registry, or else the swarm.
+    #[default]
+    Any,
+    /// Only its registry.
+    Registry,
+    /// The request has built it in the swarm, and names its digest.
+    Build,
 }
 
 /// An image in a registry or on a node.
@@ -95,7 +106,7 @@ impl ControlApi {
         }
         let Some(client) = &self.registry else {
             let problem = "this manager runs no containers, and asks no registry: use another one";
-            return if options.needs_registry {
+            return if options.source == ImageSource::Registry {
                 Err(Error::Registry(problem.into()))
             } else {
                 Ok(None)
@@ -109,6 +120,13 @@ impl ControlApi {
             }
         };
         self.await_own_report(&name).await;
+        if options.source == ImageSource::Build
+            && let Some(ImageTag { digest, platforms, .. }) =
+                self.await_report(|state| known_image(state, &name, stored)).await
+        {
+            pin(spec, name, Resolved { digest, platforms, answer: None });
+            return Ok(None);
+        }
         let logins = self.logins(&name, stored, options)?;
         let (failure, reason) = match self.query_registry(client, &name, &logins).await {
             Some(Ok(resolved)) => {
@@ -120,41 +138,17 @@ impl ControlApi {
             Some(Err(error)) => (Failure::of(&error), error.to_string()),
             None => (Failure::Other, format!("the registry {} does not respond", name.domain())),
         };
-        let refusal = || Error::Registry(format!("cannot look up image {name}: {reason}"));
-        if options.needs_registry {
-            return Err(refusal());
+        if options.source == ImageSource::Registry {
+            return Err(refusal(&name, &reason));
         }
         let Some(known) = self.await_report(|state| known_image(state, &name, stored)).await else {
             if failure != Failure::Other && is_from_registry(&self.store.state(), &name) {
-                return Err(refusal());
+                return Err(refusal(&name, &reason));
             }
             return Err(Error::NoImage { image: name.to_string(), reason });
         };
-        let warning = match fallback::verdict(&self.store.state(), &name, &known, failure) {
-            Verdict::Use => None,
-            Verdict::Warn => Some(format!(
-                "using image {} as the swarm knows it ({:.19}), without the confirmation of its \
-                 registry: {reason}",
-                name.clone().without_digest(),
-                known.digest
-            )),
-            Verdict::Unavailable => Some(format!(
-                "the latest version of image {name} is only on nodes that are down: its tasks \
-                 cannot start until one of them returns"
-            )),
-            Verdict::Unlisted => Some(format!(
-                "a node has too many images to report them all: if image {name} was removed there, \
-                 its tasks cannot start"
-            )),
-            Verdict::Refuse => return Err(refusal()),
-            Verdict::Lost => {
-                return Err(Error::Precondition(format!(
-                    "no node has the latest version of image {name} ({:.19}), and its registry does \
-                     not provide it ({reason}): build, load or pull it again",
-                    known.digest
-                )));
-            }
-        };
+        let verdict = fallback::verdict(&self.store.state(), &name, &known, failure);
+        let warning = announce(verdict, &name, &known, &reason)?;
         let ImageTag { digest, platforms, .. } = known;
         pin(spec, name, Resolved { digest, platforms, answer: None });
         Ok(warning)
@@ -321,6 +315,44 @@ impl ControlApi {
             watch.next().await;
         }
     }
+}
+
+fn refusal(name: &Reference, reason: &str) -> Error {
+    Error::Registry(format!("cannot look up image {name}: {reason}"))
+}
+
+/// The warning or the error for the `known` image, which its registry has not provided for `reason`.
+fn announce(
+    verdict: Verdict,
+    name: &Reference,
+    known: &ImageTag,
+    reason: &str,
+) -> Result<Option<String>, Error> {
+    Ok(match verdict {
+        Verdict::Use => None,
+        Verdict::Warn => Some(format!(
+            "using image {} as the swarm knows it ({:.19}), without the confirmation of its \
+             registry: {reason}",
+            name.clone().without_digest(),
+            known.digest
+        )),
+        Verdict::Unavailable => Some(format!(
+            "the latest version of image {name} is only on nodes that are down: its tasks \
+             cannot start until one of them returns"
+        )),
+        Verdict::Unlisted => Some(format!(
+            "a node has too many images to report them all: if image {name} was removed there, \
+             its tasks cannot start"
+        )),
+        Verdict::Refuse => return Err(refusal(name, reason)),
+        Verdict::Lost => {
+            return Err(Error::Precondition(format!(
+                "no node has the latest version of image {name} ({:.19}), and its registry does \
+                 not provide it ({reason}): build, load or pull it again",
+                known.digest
+            )));
+        }
+    })
 }
 
 /// Sets the image of a spec to `name` with the resolved digest, and limits it to its platforms.

@@ -57,7 +57,7 @@ pub use current::Unconfirmed;
 pub use error::{Error, ObjectProblem};
 pub use event_access::watch_as;
 pub use event_log::{Batch, EventStream};
-pub use image::ImageOptions;
+pub use image::{ImageOptions, ImageSource};
 pub use job::JobView;
 pub use join_token::{JoinTokenView, NewJoinToken};
 pub use leader::{LeaderRequests, LogStream};

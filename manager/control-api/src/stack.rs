@@ -116,7 +116,7 @@ impl ControlApi {
             let problem = format!("{:.70?} must have 40 or 64 hexadecimal digits", invalid.hash);
             return Err(Invalid::new("Commit", problem).into());
         }
-        let builds = std::mem::take(&mut request.builds);
+        let builds = request.builds.clone();
         let takeover = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;

@@ -11,7 +11,7 @@ use types::{ServiceSpec, TaskSpec};
 use super::builds::service_with_build;
 use super::inputs::problem_of;
 use super::{DeployStack, ResolveImages};
-use crate::{ControlApi, Error, ImageOptions, ObjectProblem};
+use crate::{ControlApi, Error, ImageOptions, ImageSource, ObjectProblem};
 
 /// Maximum number of concurrent requests to registries.
 pub(super) const REQUESTS_MAX: usize = 16;
@@ -53,11 +53,14 @@ impl ImageChoice {
 
 impl DeployStack {
     pub(super) fn image_options(&self, spec: &ServiceSpec) -> ImageOptions {
+        let image = spec.task.container.image.reference();
+        let is_built =
+            image.is_some_and(|image| self.builds.iter().any(|record| record.has_built(image)));
         ImageOptions {
             no_resolve: self.images == ResolveImages::Never,
             credentials: self.sealed_credentials_for(spec).map(<[u8]>::to_vec),
             store_credentials: self.store_credentials,
-            needs_registry: false,
+            source: if is_built { ImageSource::Build } else { ImageSource::Any },
         }
     }
 }

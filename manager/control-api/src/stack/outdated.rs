@@ -23,7 +23,7 @@ use super::unnamed::is_from_image;
 use super::write::Recording;
 use super::{DeployStack, deploy, saving};
 use crate::service::stack_services;
-use crate::{ControlApi, Error, ImageOptions};
+use crate::{ControlApi, Error, ImageOptions, ImageSource};
 
 /// A service whose tag names another image than the one that it has, or could not be looked up.
 #[derive(Clone, Debug)]
@@ -129,7 +129,8 @@ impl ControlApi {
         let mut spec = service.spec.clone();
         Arc::make_mut(&mut spec.task).container.image = tag.to_string().into();
         let credentials = request.image_options(&spec).credentials;
-        let options = ImageOptions { credentials, needs_registry: true, ..ImageOptions::default() };
+        let options =
+            ImageOptions { credentials, source: ImageSource::Registry, ..ImageOptions::default() };
         let found = self.resolve_service_image(request, &spec, options).await;
         found.map(|(task, _warning)| task).map_err(|error| error.to_string())
     }

@@ -46,6 +46,29 @@ async fn report(fixture: &Fixture, state: NodeState, built: &[u64], base: u64) {
 }
 
 #[tokio::test]
+async fn image_that_a_deployment_has_built_is_not_looked_up() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut fixture = Fixture::single_manager().await;
+    let client = registry::Client::new(registry::Options::default());
+    fixture.api = fixture.api.with_registry(Some(client));
+    report(&fixture, NodeState::Ready, &[1], 100).await;
+    let image = format!("{}/web:1@{}", listener.local_addr().unwrap(), digest(1));
+    let mut built = request(1);
+    container(&mut built.spec.services[0]).image = image.as_str().into();
+    built.builds[0].image.clone_from(&image);
+    let named = DeployStack { builds: vec![], dry_run: true, ..built.clone() };
+
+    fixture.api.deploy_stack(named).await.unwrap();
+    assert!(listener.incoming().map_while(Result::ok).count() > 0, "other digests are looked up");
+    fixture.api.deploy_stack(built).await.unwrap();
+    assert!(listener.accept().is_err(), "the registry was asked");
+    let state = fixture.store.state();
+    let task = &state.service_by_name("shop_web").unwrap().spec.task;
+    assert_eq!(task.image_without_registry().map(ToString::to_string), Some(image));
+}
+
+#[tokio::test]
 async fn build_is_reusable_while_a_node_has_its_image_and_its_bases_stay() {
     let fixture = Fixture::single_manager().await;
     let reusable = async || {

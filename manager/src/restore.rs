@@ -5,8 +5,9 @@ use std::time::Duration;
 use identity::{Identity, PrivateKey, RootBundle, Subject, csr_key_digest};
 use store::backups::Continuation;
 use store::{Action, State, Transaction, codec};
+use types::cluster::Notifications;
 use types::node::{ManagerStatus, NodeCertificate, NodeStatus, NodeVolume};
-use types::{ClusterId, Node, NodeId, NodeRole, System, Version};
+use types::{Cluster, ClusterId, Node, NodeId, NodeRole, System, Version};
 
 use crate::Error;
 use crate::state_machine::DecodedSnapshot;
@@ -116,12 +117,20 @@ impl RestoredState {
     }
 
     /// Lets the scheduled backups continue, so that a swarm that is restored from a copy
-    /// of its repositories never writes to the original ones.
+    /// of its repositories never writes to the original ones. A drill also loses its receivers,
+    /// because its heartbeat would hide an outage of the original swarm.
     pub fn continue_backups(&mut self, continuation: Continuation) -> Result<(), RestoreError> {
-        let cluster = self
+        let is_drill = continuation.is_drill;
+        let mut cluster = self
             .state
             .with_continued_backups(continuation)
             .map_err(|error| RestoreError::State(error.to_string()))?;
+        if is_drill && let Some(stored) = self.state.cluster() {
+            let cluster = cluster.get_or_insert_with(|| Cluster::clone(stored));
+            cluster.spec.notify_secret = None;
+            cluster.spec.heartbeat_secret = None;
+            cluster.notifications = Notifications::default();
+        }
         self.backup_action = cluster.map(|cluster| Action::Update(cluster.into()));
         Ok(())
     }
@@ -207,22 +216,41 @@ mod tests {
         assert!(predecessor(&state, "n1", &[]).is_none());
     }
 
-    #[test]
-    fn backup_of_a_newer_version_is_not_restored() {
+    /// Restores the backup of a new cluster with this change.
+    fn restore(change: impl FnOnce(&mut Cluster)) -> Result<RestoredState, RestoreError> {
         let system = System::host();
         let validity = identity::NODE_VALIDITY_MIN;
+        let spec = ClusterSpec::default();
+        let initial = InitialState::generate(spec, Availability::Active, validity, &system);
+        let mut cluster = initial.unwrap().cluster;
+        change(&mut cluster);
+        let mut state = State::default();
+        let transaction =
+            Transaction { now: system.now(), actions: vec![Action::Create(cluster.into())] };
+        state.apply(Version { index: 1 }, &transaction).unwrap();
+        RestoredState::new(codec::encode_snapshot(&state), "m1", &[], validity, system)
+    }
+
+    #[test]
+    fn only_a_drill_loses_its_notifications_and_its_heartbeat() {
+        for (is_drill, expected) in [(false, Some("url")), (true, None)] {
+            let mut restored = restore(|cluster| {
+                cluster.spec.notify_secret = Some("url".to_owned());
+                cluster.spec.heartbeat_secret = Some("url".to_owned());
+            })
+            .unwrap();
+            restored.continue_backups(Continuation { source: None, is_drill }).unwrap();
+            let transaction = restored.transaction(ManagerStatus::default());
+            restored.state.apply(Version { index: 2 }, &transaction).unwrap();
+            let spec = &restored.state.cluster().unwrap().spec;
+            assert_eq!((spec.notifies_through(), spec.beats_through()), (expected, expected));
+        }
+    }
+
+    #[test]
+    fn backup_of_a_newer_version_is_not_restored() {
         let restore_error = |level| {
-            let spec = ClusterSpec::default();
-            let initial = InitialState::generate(spec, Availability::Active, validity, &system);
-            let mut cluster = initial.unwrap().cluster;
-            cluster.feature_level = level;
-            let mut state = State::default();
-            let transaction =
-                Transaction { now: system.now(), actions: vec![Action::Create(cluster.into())] };
-            state.apply(Version { index: 1 }, &transaction).unwrap();
-            let encoded = codec::encode_snapshot(&state);
-            let restored = RestoredState::new(encoded, "m1", &[], validity, System::host());
-            restored.err().map(|error| error.to_string())
+            restore(|cluster| cluster.feature_level = level).err().map(|error| error.to_string())
         };
         assert_eq!(restore_error(FEATURE_LEVEL), None);
         assert!(restore_error(FEATURE_LEVEL + 1).unwrap().contains("install a newer version"));

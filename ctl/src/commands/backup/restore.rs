@@ -137,8 +137,8 @@ impl Restore {
         )?;
         if self.drill {
             output::line(
-                "This is a drill, which makes no backups. To restore the data of services, run 'swarmctl \
-                 service restore --lost'.",
+                "This is a drill, which makes no backups. Notifications and the heartbeat are off. To \
+                 restore the data of services, run 'swarmctl service restore --lost'.",
             )?;
         } else if let Some(address) = &self.from {
             output::line(format!(

@@ -42,7 +42,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.hostname }} is down or disconnected
-          action: Start the machine and swarmd, or remove the node with `swarmctl node rm --force`.
+          action: Start the machine and swarmd. If it is gone for good, run `swarmctl node rm`.
 
       - alert: SwarmNodeFlapping
         expr: sum by (node_id, hostname) (changes(swarm_cluster_node_ready[15m])) >= 4

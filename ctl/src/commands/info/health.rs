@@ -66,7 +66,7 @@ fn node_problem(view: &NodeView) -> Option<Finding> {
         NodeState::Disconnected => format!("node {hostname} is disconnected"),
         NodeState::Ready | NodeState::Unknown => return None,
     };
-    let remedy = "start swarmd there, or remove the node with `swarmctl node rm --force`";
+    let remedy = "start the machine and swarmd; if it is gone for good, run `swarmctl node rm`";
     Some(Finding::error(Check::Node, problem, remedy))
 }
 

@@ -2,7 +2,6 @@
 //! removals name it.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
@@ -267,8 +266,7 @@ impl TrashCommand {
         for key in keys {
             ids.insert(&super::restore::only(trash, key, &trash.with_id(key))?.entry.id);
         }
-        let asks =
-            keys.is_empty() && !ids.is_empty() && !self.force && std::io::stdin().is_terminal();
+        let asks = keys.is_empty() && !ids.is_empty() && !self.force;
         let volumes = human::count(ids.len(), "volume");
         if asks
             && !output::confirm(&format!("This deletes the data of {volumes} for good.")).await?

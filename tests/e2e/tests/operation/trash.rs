@@ -77,7 +77,8 @@ fn check_removals(lab: &Lab) {
     let first = ids.lines().next().unwrap();
     manager.refuses(&format!("volume trash --empty {first} typo"), "no entry \"typo\"");
     assert_eq!(manager.run(&format!("volume trash --empty {first}")), format!("{first}\n"));
-    assert_eq!(manager.run("volume trash --empty").lines().count(), 1);
+    manager.refuses("volume trash --empty", "--force");
+    assert_eq!(manager.run("volume trash --empty --force").lines().count(), 1);
     assert_eq!(manager.run("volume trash -q"), "");
 }
 
@@ -99,7 +100,7 @@ fn check_stack(lab: &Lab, shop: &Laptop) {
     first.run("volume rm private");
     assert_eq!(shop.run("volume trash --format {{.Volume}}"), "shop_data\n");
     shop.refuses("volume restore private", "no entry");
-    shop.refuses("volume trash --empty", "may not call");
+    shop.refuses("volume trash --empty --force", "may not call");
     shop.run("volume restore shop_data");
     shop.run("deploy -q");
     assert_eq!(rows(), "orders");

@@ -53,6 +53,8 @@ pub struct ControlApi {
     pub(crate) own_images: Option<OwnImages>,
     /// The names that clients have failed to pin, and when: see [`Self::digest_on_nodes`].
     pub(crate) failed_lookups: Arc<Mutex<BTreeMap<Reference, Instant>>>,
+    /// The local images whose registry was silent, and when: see [`Self::query_unless_silent`].
+    pub(crate) silent_lookups: Arc<Mutex<BTreeMap<Reference, Instant>>>,
     pub(crate) declared_volumes: Arc<Mutex<DeclaredVolumes>>,
     /// Reaches the ACME authorities that issue the certificates of routes, and resolves hosts.
     pub(crate) internet: Arc<dyn acme::Internet>,
@@ -90,6 +92,7 @@ impl ControlApi {
             registry: None,
             own_images: None,
             failed_lookups: Arc::default(),
+            silent_lookups: Arc::default(),
             declared_volumes: Arc::default(),
             internet: Arc::new(acme::Offline),
             cert_expiry_min: identity::NODE_VALIDITY_MIN,

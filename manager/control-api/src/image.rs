@@ -43,6 +43,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time within which a client sends the service whose image it has failed to pin.
 const FAILED_LOOKUP_KEPT_FOR: Duration = Duration::from_secs(30);
+/// The time for which a silent registry is not asked again for the same local image.
+const SILENCE_KEPT_FOR: Duration = Duration::from_secs(30);
 /// The repository under which an image without a name is pinned. It belongs to no public registry.
 const UNNAMED_REPOSITORY: &str = "localhost/unnamed";
 
@@ -128,7 +130,7 @@ impl ControlApi {
             return Ok(None);
         }
         let logins = self.logins(&name, stored, options)?;
-        let (failure, reason) = match self.query_registry(client, &name, &logins).await {
+        let (failure, reason) = match self.query_unless_silent(client, &name, &logins).await {
             Some(Ok(resolved)) => {
                 self.record_lookup(&name, &resolved.digest, resolved.platforms.clone()).await?;
                 self.note_volumes_of(&name, &resolved).await;
@@ -185,6 +187,33 @@ impl ControlApi {
         };
         let action = Action::TagLookup { name: name.canonical(), tag };
         self.proposer.propose(vec![action]).await.map(drop).map_err(Error::from_propose)
+    }
+
+    /// Like [`Self::query_registry`], but waits only once for a silent registry if the tag names an
+    /// image that was built or loaded in the swarm. A deployment resolves that tag for its preview,
+    /// and before and after it saves data.
+    async fn query_unless_silent(
+        &self,
+        client: &registry::Client,
+        name: &Reference,
+        logins: &[Login],
+    ) -> Option<Result<Resolved, registry::Error>> {
+        let state = self.store.state();
+        let tag = state.image_tag(name).filter(|tag| tag.origin == TagOrigin::Local);
+        let local = tag.and_then(|tag| name.clone().pinned_to(&tag.digest).ok());
+        let Some(local) = local.filter(|_| name.digest().is_none()) else {
+            return self.query_registry(client, name, logins).await;
+        };
+        self.silent_lookups.lock().retain(|_, time| time.elapsed() < SILENCE_KEPT_FOR);
+        if self.silent_lookups.lock().contains_key(&local) {
+            return None;
+        }
+        let start = Instant::now();
+        let answer = self.query_registry(client, name, logins).await;
+        if !matches!(answer, Some(Ok(_))) && start.elapsed() >= CONNECT_TIMEOUT_SHORT {
+            self.silent_lookups.lock().insert(local, Instant::now());
+        }
+        answer
     }
 
     /// Returns `None` if the registry does not answer in time.
@@ -451,8 +480,9 @@ fn invalid_response(name: &Reference, reason: String) -> registry::Error {
 
 #[cfg(test)]
 mod tests {
+    use types::image_tag::NodeTag;
     use types::node::{NodeDescription, NodeState, NodeStatus};
-    use types::{Node, NodeId};
+    use types::{Node, NodeId, Timestamp};
 
     use super::*;
     use crate::testing::{Fixture, service_named};
@@ -497,6 +527,42 @@ mod tests {
         let warnings = created.warnings.concat();
         assert!(warnings.contains("using image"), "{warnings}");
         assert!(created.service.spec.task.container.image.ends_with(&digest));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_registry_is_awaited_once_for_each_local_image() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let name = format!("{}/web:1", silent.local_addr().unwrap());
+        let mut fixture = Fixture::single_manager().await;
+        let client = registry::Client::new(registry::Options::default());
+        fixture.api = fixture.api.with_registry(Some(client));
+        let node = NodeId::from_number(2);
+        fixture.insert(Node::new(node)).await;
+        let at_once = Duration::ZERO;
+        for (build, pause, waits) in [
+            (1, at_once, true),
+            (1, at_once, false),
+            (2, at_once, true),
+            (2, SILENCE_KEPT_FOR, true),
+        ] {
+            let digest = format!("sha256:{build:064}");
+            let Node { status, mut description, .. } = node_with(2, &name, &digest);
+            description.as_mut().unwrap().images[0].tags = vec![NodeTag {
+                position: 0,
+                origin: TagOrigin::Local,
+                tagged_at: Timestamp(build),
+            }];
+            let report = Action::NodeStatus { node, status, description };
+            fixture.api.propose(vec![report]).await.unwrap();
+            tokio::time::advance(pause).await;
+            let mut web = service_named("web");
+            Arc::make_mut(&mut web.task).container.image = name.as_str().into();
+            let start = Instant::now();
+            let warning = fixture.api.resolve_image(&mut web, None, &ImageOptions::default()).await;
+            assert_eq!(warning.unwrap(), None);
+            assert!(web.task.container.image.ends_with(&digest));
+            assert_eq!(start.elapsed() >= CONNECT_TIMEOUT_SHORT, waits, "{build} after {pause:?}");
+        }
     }
 
     #[test]

@@ -81,6 +81,7 @@ pub(crate) fn answer(
 ) -> impl Future<Output = Result<Response<Download>, Infallible>> + use<> {
     let is_http1 = request.version() < Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
+    let has_body = !hyper::body::Body::is_end_stream(request.body());
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let mut logged = state.access_log.begin(&request, peer.address);
     let mut handling = decide(state, peer, request, &mut logged);
@@ -107,11 +108,9 @@ pub(crate) fn answer(
             }
             Err(refusal) => Err(*refusal),
         };
-        // After these refusals, the client's next bytes are not the start of a request.
-        let must_close = matches!(
-            result,
-            Err(Refusal::InvalidBody | Refusal::SlowUpload | Refusal::ConnectMethod)
-        );
+        // A refusal can leave a body unread, so that the client's next bytes start no request.
+        let must_close =
+            matches!(result, Err(refusal) if has_body || refusal == Refusal::ConnectMethod);
         let mut response =
             result.unwrap_or_else(|refusal| refuse(state, refusal, logged.route.as_deref()));
         logged.status = response.status().as_u16();

@@ -68,6 +68,19 @@ async fn only_harmless_requests_are_repeated() {
 }
 
 #[tokio::test]
+async fn refusal_before_the_end_of_a_body_announces_the_close() {
+    let mut node = node!();
+    node.namespace.ip("route add table local prohibit 127.0.1.3").unwrap();
+    node.change(|service| service.tasks = vec![task(3)]).await;
+    for (host, status) in [("a.test", " 502 "), ("unknown.test", " 404 ")] {
+        let answer =
+            exchange(&format!("POST / HTTP/1.1\nhost: {host}\ncontent-length: 2\n\n")).await;
+        assert_has(&answer, status);
+        assert_eq!(header(&answer, "connection"), Some("close"), "{answer}");
+    }
+}
+
+#[tokio::test]
 async fn requests_leave_lost_nodes() {
     let mut node = node!();
     let (response, ()) = tokio::join!(get("/hang?1", ""), async {

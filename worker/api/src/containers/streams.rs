@@ -1,6 +1,8 @@
 //! Selects and checks the container for `exec`, `attach`, resizing, file transfers and exports, by
 //! its name, ID or ID prefix (`key`). The front end (gRPC or Docker's API) connects its client.
 
+use std::time::Duration;
+
 use containers::ContainerFiles;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use local::{PreparedRun, State};
@@ -8,11 +10,16 @@ use runtime::Container;
 use runtime::files::{FileError, FileRequest};
 use runtime::spec::TerminalSize;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use types::TaskId;
 
 use super::Containers;
 use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
+
+/// How long an `exec` waits for a held container. It exceeds the default pause for a backup.
+const HOLD_WAIT_MAX: Duration = Duration::from_secs(12);
+const HOLD_POLL: Duration = Duration::from_millis(50);
 
 /// The run of a container to which a client attaches.
 pub enum AttachTarget {
@@ -35,8 +42,14 @@ impl Containers {
             let problem = format!("container {} is paused: unpause it first", local.name);
             return Err(ErrorKind::Conflict.error(problem));
         }
-        // A container is held (paused) during the export of one of its volumes.
-        if container.is_held() {
+        // A container is held (paused) during the export of one of its volumes. A backup does that
+        // briefly, at times that a script cannot foresee, such as right after a deployment.
+        let deadline = Instant::now() + HOLD_WAIT_MAX;
+        while container.is_held() {
+            if Instant::now() < deadline {
+                tokio::time::sleep(HOLD_POLL).await;
+                continue;
+            }
             let name = self.any_container(key).await?.docker_name();
             return Err(ErrorKind::Conflict.error(format!(
                 "container {name} is paused for the export of a volume: try again when that has \

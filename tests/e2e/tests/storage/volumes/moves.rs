@@ -195,7 +195,12 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     let paused_log = read_log(node).unwrap();
     assert_state(node, "paused");
     node.refuses("exec writer.1 /bin/busybox true", "is paused for the export");
-    std::io::copy(client.stdout.as_mut().unwrap(), &mut archive).unwrap();
+    std::thread::scope(|scope| {
+        // It begins during the pause, and waits for its end.
+        scope.spawn(|| node.run("exec writer.1 /bin/busybox true"));
+        assert_state(node, "paused");
+        std::io::copy(client.stdout.as_mut().unwrap(), &mut archive).unwrap();
+    });
     assert!(client.wait().unwrap().success());
     assert_state(node, "running");
     std::fs::remove_file(obstacle).unwrap();

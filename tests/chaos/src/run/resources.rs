@@ -100,7 +100,11 @@ fn count_resources(node: &Node) -> Result<Counts> {
     let state = node.state_dir();
     let kept =
         ["worker/builds", "worker/kept-logs", "volumes/.removed.json"].map(|path| state.join(path));
-    let is_kept = |path: &PathBuf| kept.iter().any(|dir| path.starts_with(dir));
+    // A node creates these directories when it first needs them. Only their content can leak.
+    let fixed =
+        [".kept", ".tasks", ".trash", ".waiting"].map(|name| state.join("volumes").join(name));
+    let is_kept =
+        |path: &PathBuf| fixed.contains(path) || kept.iter().any(|dir| path.starts_with(dir));
     let roots = [state.join("worker"), state.join("volumes"), path_in(node, RUN_DIR)?];
     let files = roots.iter().flat_map(|root| tree(root)).filter(|path| !is_kept(path));
     Ok([

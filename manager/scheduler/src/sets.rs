@@ -2,6 +2,7 @@
 //!
 //! A new member prefers the nodes with the fewest other members. That is only a preference among
 //! the nodes that its constraints, its data and its group allow, so no member with data moves.
+//! A move or a restore that selects its own target has the same preference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,11 +46,14 @@ impl Occupancy {
         Some(occupancy)
     }
 
+    pub(crate) fn on(&self, node: NodeId) -> u64 {
+        self.0.get(&node).copied().unwrap_or(0)
+    }
+
     /// Keeps those nodes that have the fewest members.
     pub(crate) fn keep_emptiest(&self, nodes: &mut BTreeSet<NodeId>) {
-        let count = |node: &NodeId| self.0.get(node).copied().unwrap_or(0);
-        let fewest = nodes.iter().map(count).min();
-        nodes.retain(|node| Some(count(node)) == fewest);
+        let fewest = nodes.iter().map(|node| self.on(*node)).min();
+        nodes.retain(|node| Some(self.on(*node)) == fewest);
     }
 }
 

@@ -21,6 +21,7 @@ use volumes::{
 
 use crate::filter::{RejectionCounts, Requirements, trusted_keys};
 use crate::load::{Loads, PlannedNode};
+use crate::sets::Occupancy;
 
 /// Maximum number of stored moves. They are in the cluster object, which updates write as a whole.
 const MOVES_MAX: usize = 1_000;
@@ -33,7 +34,7 @@ pub struct MoveRequest<'a> {
     pub volume: &'a str,
     /// `None` for the only node with the volume.
     pub from: Option<NodeId>,
-    /// `None` for the suitable node with the fewest tasks.
+    /// `None` for the node that suits best.
     pub to: Option<NodeId>,
 }
 
@@ -172,8 +173,8 @@ fn find_source<'s>(
 }
 
 /// The suitable node with the fewest active tasks, and of equal ones that with the lowest ID. Nodes
-/// with room for all services at once come first, and then those with other data of a stack that
-/// has Compose's rules.
+/// with room for all services at once come first, then those with the fewest members of their set,
+/// and then those with other data of a stack that has Compose's rules.
 pub(super) fn best_target(
     state: &State,
     bundle: &Bundle<'_>,
@@ -182,6 +183,8 @@ pub(super) fn best_target(
     let is_requested = |id: NodeId| requested.is_none_or(|to| to == id);
     let model = Volumes::new(state);
     let near = bundle.nodes_of_stack(&model);
+    let services = Vec::from_iter(bundle.users.iter().map(|user| user.service));
+    let members = Occupancy::around(state, &model, &services, |_| vec![]).unwrap_or_default();
     let mut suitable = vec![];
     let mut reasons = vec![];
     for node in state.nodes().filter(|node| Some(node.id) != bundle.source && is_requested(node.id))
@@ -195,8 +198,9 @@ pub(super) fn best_target(
         };
         match checked {
             Ok(active_tasks) => {
+                let is_full = bundle.exceeds_room(state, node);
                 let is_far = !near.contains(&node.id);
-                suitable.push((bundle.exceeds_room(state, node), is_far, active_tasks, node.id));
+                suitable.push((is_full, members.on(node.id), is_far, active_tasks, node.id));
             }
             Err(reason) => reasons.push(reason),
         }

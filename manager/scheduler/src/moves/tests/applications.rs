@@ -49,6 +49,30 @@ fn group_of_a_socket_moves_as_a_whole() {
 }
 
 #[test]
+fn volume_joins_the_data_of_its_stack_but_avoids_the_members_of_its_set() {
+    // Two services are too few for a set.
+    for (services, expected) in [(&["a", "b"][..], 2), (&["a", "b", "c"][..], 3)] {
+        let mut world = application(services);
+        let mut moved = Task::clone(world.task(3));
+        moved.node_id = Some(NodeId::from_number(2));
+        world.remove_task(3);
+        world.apply(vec![Action::Create(moved.into())]);
+        world.set_volumes(1, &["a", "c"]);
+        world.set_volumes(2, &["b"]);
+        let expected = NodeId::from_number(expected);
+
+        let request = MoveRequest { volume: "a", from: None, to: None };
+        let planned = plan_move(&world.state, request, 1, Timestamp::from_secs(NOW_SECS));
+        assert_eq!(planned.unwrap().to, expected, "a move in {services:?}");
+
+        let service = world.state.service(ServiceId::from_number(2)).unwrap();
+        let restored = start::Bundle::of_restore(&[service], &["a".to_owned()].into());
+        let target = start::best_target(&world.state, &restored, None);
+        assert_eq!(target, Ok(expected), "a restore in {services:?}");
+    }
+}
+
+#[test]
 fn group_with_a_writable_bind_mount_does_not_move() {
     let error = application(&["db", "db /srv/photos"]).start_move_to(2).unwrap_err();
     assert!(error.contains("bind mount /srv/photos"), "{error}");

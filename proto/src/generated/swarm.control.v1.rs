@@ -387,7 +387,7 @@ pub struct MoveVolumeRequest {
     /// Key of the source; empty for the only node with this volume.
     #[prost(string, tag = "2")]
     pub from: ::prost::alloc::string::String,
-    /// Key of the target; empty for the suitable node with the fewest tasks.
+    /// Key of the target; if it is empty, the managers select a suitable node.
     #[prost(string, tag = "3")]
     pub to: ::prost::alloc::string::String,
     /// Whether to cancel the move of this volume instead, unless it has switched.

@@ -65,7 +65,7 @@ pub(crate) struct Restore {
     /// Slot of a service with several replicas
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     slot: Option<u64>,
-    /// Node for the volumes [default: their present node, or the suitable one with the fewest tasks]
+    /// Node for the volumes [default: their present node, or else a suitable one]
     #[arg(long, value_name = "NODE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
     /// Create the volumes as NAME.restored-ID, and leave the service alone

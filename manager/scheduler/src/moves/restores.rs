@@ -35,7 +35,7 @@ pub struct RestoreRequest<'a> {
     pub snapshot: &'a str,
     /// The contents of that snapshot. `None` expects all volumes of the slot.
     pub origin: Option<&'a Origin>,
-    /// `None` for the node with the volumes, or else the suitable one with the fewest tasks.
+    /// `None` for the node with the volumes, or else the one that `best_target` selects.
     pub to: Option<NodeId>,
     pub kind: RestoreKind,
     /// See [`Restore::repeats_migrations`].

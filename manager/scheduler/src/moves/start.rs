@@ -34,7 +34,7 @@ pub struct MoveRequest<'a> {
     pub volume: &'a str,
     /// `None` for the only node with the volume.
     pub from: Option<NodeId>,
-    /// `None` for the node that suits best.
+    /// `None` for the node that `best_target` selects.
     pub to: Option<NodeId>,
 }
 

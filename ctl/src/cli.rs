@@ -196,7 +196,6 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: context::Command,
     },
-    #[command(alias = "status")]
     Info(info::Info),
     Overview(overview::Overview),
     Events(events::Events),

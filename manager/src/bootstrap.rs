@@ -9,7 +9,7 @@ use identity::{
 use raft::Raft;
 use store::{Action, Propose};
 use types::cluster::{ClusterLock, REPLACE_AFTER_DEFAULT, RootCaState};
-use types::feature_level::{INITIAL_LEVEL, cluster_level};
+use types::feature_level::PREVIOUS_LEVEL;
 use types::network::{PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION};
 use types::node::{Availability, ManagerStatus};
 use types::{
@@ -69,7 +69,7 @@ impl InitialState {
         let cluster = Cluster {
             id: ClusterId::generate(&mut system.random()),
             meta: Meta::default(),
-            feature_level: INITIAL_LEVEL.max(cluster_level(&spec)),
+            feature_level: PREVIOUS_LEVEL,
             spec,
             root_ca: RootCaState {
                 cert_pem,

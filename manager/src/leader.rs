@@ -38,6 +38,12 @@ pub(crate) async fn run(leader: &LeaderParts, shutdown: CancellationToken) {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
+        // The loops assume all features of the previous release, such as routes.
+        if let Err(error) = leader.api.reach_previous_level().await {
+            tracing::info!(%error, "failed to raise the feature level");
+            tokio::time::sleep(RETRY_PAUSE).await;
+            continue;
+        }
         let term = status.borrow().term;
         let term_ended = shutdown.child_token();
         let leadership_lost = async {

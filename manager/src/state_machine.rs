@@ -4,7 +4,7 @@ use event_log::{Entry, EventLog};
 use parking_lot::Mutex;
 use raft::{BoxError, StateMachine};
 use store::{Action, Event, EventRecord, Object, State, Store, Transaction, Watch, codec};
-use types::feature_level::{TIMEOUT_LEVEL, check_support};
+use types::feature_level::check_support;
 use types::{Timestamp, Version};
 
 /// Applies committed transactions to a store, and records their events.
@@ -85,15 +85,6 @@ impl StateMachine for StoreStateMachine {
 
     fn timeout_factor(&self) -> Option<u32> {
         let state = self.store.state();
-        // The factor extends Raft's timeouts on a slow network, but only if the daemons of all
-        // managers support it. A manager without a description is skipped: it reports its feature
-        // level only after joining, for which it may need the longer timeouts.
-        let mut descriptions = state.managers().filter_map(|manager| manager.description.as_ref());
-        let all_support_factor =
-            descriptions.all(|description| description.feature_level >= TIMEOUT_LEVEL);
-        if !all_support_factor {
-            return None;
-        }
         // A stored 0 means that the factor was never set.
         state.cluster().map(|cluster| cluster.timeout_factor.max(1))
     }

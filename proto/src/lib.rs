@@ -5,7 +5,6 @@
 
 pub mod convert;
 mod fingerprint;
-pub mod legacy;
 pub mod reason;
 pub mod rpc;
 
@@ -25,6 +24,20 @@ pub const STALE_KEY: &str = "swarm-stale";
 /// Metadata key of responses that no quorum has confirmed, with the age of their data: the
 /// milliseconds for which the manager has had no leader.
 pub const AGE_KEY: &str = "swarm-age";
+
+/// Metadata key of requests, with the [feature level](types::feature_level) of their sender.
+pub const LEVEL_KEY: &str = "swarm-level";
+
+/// Metadata key of the response to a request that has raised the feature level of the swarm.
+pub const RAISED_KEY: &str = "swarm-level-raised";
+
+/// Whether the RPC with this path writes to the store of the cluster.
+#[must_use]
+pub fn changes_cluster(path: &str) -> bool {
+    const READS: [&str; 6] = ["Get", "List", "Watch", "Plan", "Verify", "ServiceLogs"];
+    let method = path.strip_prefix("/swarm.control.v1.Control/");
+    method.is_some_and(|name| !READS.iter().any(|read| name.starts_with(read)))
+}
 
 /// Metadata key that selects the container of a request (see `containers.proto`).
 pub const CONTAINER_KEY: &str = "swarm-container";

@@ -4,8 +4,6 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 use types::missing::{Missing, NameKind};
 
-use crate::legacy;
-
 /// Metadata key with the [`Reason`] of an error.
 const REASON_KEY: &str = "swarm-reason";
 /// Metadata keys of a [`Missing`] object. The name is binary, because users can type any text.
@@ -31,7 +29,7 @@ impl Reason {
     /// The reason for a status. `None` if it has none, or an unknown one.
     #[must_use]
     pub fn of(status: &Status) -> Option<Self> {
-        let Some(name) = status.metadata().get(REASON_KEY) else { return legacy::reason(status) };
+        let name = status.metadata().get(REASON_KEY)?;
         [Self::NotManager, Self::NoFile, Self::NoVolume, Self::VolumeInUse]
             .into_iter()
             .find(|reason| name == reason.name())
@@ -72,9 +70,7 @@ pub fn with_missing(mut status: Status, missing: &Missing) -> Status {
 #[must_use]
 pub fn missing(status: &Status) -> Option<Missing> {
     let metadata = status.metadata();
-    let Some(name) = metadata.get_bin(MISSING_NAME_KEY) else {
-        return legacy::missing(status.message());
-    };
+    let name = metadata.get_bin(MISSING_NAME_KEY)?;
     let words = metadata.get_all(MISSING_KINDS_KEY).into_iter();
     Some(Missing {
         kinds: words.filter_map(|word| NameKind::named(word.to_str().ok()?)).collect(),

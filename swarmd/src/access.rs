@@ -2,5 +2,6 @@
 
 pub(crate) mod audit;
 pub mod authorize;
-pub(crate) mod rpcs;
+pub(crate) mod level;
+mod rpcs;
 pub mod socket_group;

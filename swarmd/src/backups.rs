@@ -83,7 +83,6 @@ impl Backups for BackupService {
             return Ok(Response::new(SetupResponse::default()));
         };
         let destination = destination(message)?;
-        api.check_backups_supported().map_err(status::of)?;
         let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
         let mut setup =
             backup.prove(&api, destination).await.map_err(Status::failed_precondition)?;
@@ -131,6 +130,7 @@ impl Backups for BackupService {
                     .filter(|snapshot| is_visible(snapshot))
                     .map(Into::into)
                     .collect(),
+                // previous release: without this flag, its client puts the snapshots in another order.
                 is_ranked: true,
             })),
             // The errors of restic name the address of the repository.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use background::blocking;
 use manager::control_api::ControlApi;
 use manager::{ManagerMonitor, TaskGroup};
 use tokio::sync::watch;
@@ -108,18 +109,11 @@ impl Environment {
     /// the daemon is in no swarm and ignores the remaining files.
     pub(crate) async fn remove_swarm_state(self: &Arc<Self>) -> Result<(), Error> {
         let environment = self.clone();
-        let removal = blocking(move || {
+        let removal = blocking(move || -> Result<_, Error> {
             environment.files.remove()?;
             Ok(environment.state_dir.remove_membership()?)
         });
         // A concurrent save of events could make the removal of their directory fail.
         self.events.outgoing.without_saving(removal).await
     }
-}
-
-/// Runs file operations without blocking other tasks. A panic or a shutdown is [`Error::Stopping`].
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Stopping)?
 }

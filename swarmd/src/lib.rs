@@ -45,6 +45,7 @@ pub use local_status::{LocalNodeState, LocalNodeStatus, NodeMembership};
 pub use logging::levels::LogLevels;
 pub use logging::output::LogOutput;
 pub use logging::recent::RecentLog;
+pub use maintenance::check_upgrade;
 pub use membership::{Init, Initialized, Join};
 pub use options::config_file;
 pub use options::{

@@ -185,7 +185,7 @@ impl DaemonRpcs for DaemonService {
         };
         let traffic = closed_ports::NodeTraffic {
             is_mesh: init.spec.network.mesh,
-            data_path_port: Some(init.spec.network.data_path_port),
+            data_path_port: init.spec.network.data_path_port,
             wireguard_port: init.spec.network.wireguard_port(),
         };
         let membership = self.membership.clone();

@@ -341,6 +341,7 @@ fn run(hardening_errors: &[String]) -> anyhow::Result<()> {
     if arguments.stop_containers {
         return runtime.block_on(stop_containers(arguments));
     }
+    swarmd::check_upgrade().map_err(anyhow::Error::msg)?;
     let options = match arguments.into_options(log_levels, recent_log) {
         Err(error) if !file.options.is_empty() => {
             return Err(error.context(format!("with the settings of {}", config_path.display())));
@@ -475,7 +476,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     stopped
 }
 
-// Checks that the options of earlier releases still exist.
+// Checks that the options of the last release still exist.
 #[cfg(test)]
 #[path = "../../tests/released/commands.rs"]
 mod released;
@@ -514,7 +515,6 @@ mod tests {
             (r#""hosts": ["fd://", "unix:///run/d.sock"]"#, "", "--docker-socket=/run/d.sock", "hosts: fd://"),
             (r#""ip": "127.0.0.1", "metrics-addr": "localhost:9323""#, "", "--ip=127.0.0.1 --metrics-addr=localhost:9323", ""),
             (r#""default-network-opts": {"bridge": {"mtu": "1400", "x": "1"}}"#, "", "--default-network-opt=bridge=mtu=1400", "default-network-opts: bridge=x=1"),
-            (r#""ip": "localhost""#, "", "", "ip"),
             (r#""bip": "10.0.0.1/24", "typo": 1"#, "", "", "bip typo"),
         ];
         for (settings, given, options, ignored) in table {
@@ -542,6 +542,7 @@ mod tests {
             (r#""metrics-addr": ["a", "b"]"#, r#"invalid "metrics-addr""#),
             (r#""selinux-enabled": "yes""#, r#"invalid "selinux-enabled""#),
             (r#""userns-remap": "alice""#, r#"invalid "userns-remap""#),
+            (r#""ip": "localhost""#, r#"invalid "ip""#),
             (r#""debug": "yes""#, "is not true or false"),
             (r#""icc": false"#, "restriction"),
             (r#""no-new-privileges": true"#, "restriction"),

@@ -30,6 +30,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
+use types::feature_level::check_next_release;
 use worker::Engine;
 use worker::host_check::{self, UPGRADE_DIR as DIR};
 use zeroize::Zeroizing;
@@ -191,6 +192,27 @@ fn script() -> Option<PathBuf> {
     Some(program.ancestors().nth(2)?.join("lib/swarmd/upgrade")).filter(|path| path.exists())
 }
 
+/// Fails if this daemon was installed by an upgrade that has skipped a release, and that can still
+/// be undone. An earlier `swarmctl` installs any release. If the daemon exits before it opens its
+/// state, the script returns the node to its version.
+pub fn check_upgrade() -> Result<(), String> {
+    script().map_or(Ok(()), |_| check_upgrade_in(Path::new(DIR), this_process::version()))
+}
+
+fn check_upgrade_in(dir: &Path, version: &str) -> Result<(), String> {
+    let is_confirmed = dir.join("verdict").read_link().is_ok_and(|to| to == Path::new("confirmed"));
+    // The script keeps the bundle `saved` until the upgrade has ended. After a failed return, it
+    // stays for the administrator, who may install any version by hand.
+    let has_failed =
+        std::fs::read_to_string(dir.join("phase")).is_ok_and(|name| name == "failed\n");
+    match std::fs::read_to_string(dir.join("saved/version")) {
+        Ok(replaced) if !is_confirmed && !has_failed => {
+            check_next_release(replaced.trim(), version)
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 fn not_installed() -> Status {
     Status::failed_precondition("this daemon was installed neither by install.sh nor as a package")
 }
@@ -314,4 +336,23 @@ async fn receive(messages: &mut Streaming<InstallRequest>, path: &Path) -> Resul
 
 fn failed_to(action: &'static str) -> impl Fn(io::Error) -> Status {
     move |error| Status::internal(format!("failed to {action} {DIR}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn daemon_refuses_an_unconfirmed_upgrade_that_has_skipped_a_release() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path();
+        check_upgrade_in(dir, "0.8.0").unwrap();
+        std::fs::create_dir(dir.join("saved")).unwrap();
+        std::fs::write(dir.join("saved/version"), "0.6.0+1a2b3c4d\n").unwrap();
+        std::fs::write(dir.join("phase"), "installing\n").unwrap();
+        check_upgrade_in(dir, "0.7.0").unwrap();
+        assert!(check_upgrade_in(dir, "0.8.0").unwrap_err().contains("skips a release"));
+        std::os::unix::fs::symlink("confirmed", dir.join("verdict")).unwrap();
+        check_upgrade_in(dir, "0.8.0").unwrap();
+    }
 }

@@ -104,7 +104,6 @@ fn service(request: &http::Request<Body>) -> &str {
 }
 
 /// Whether a request is for the machine itself, such as for its images, volumes or disk space.
-/// Older daemons reject such a request from a manager, so the router checks their version first.
 fn is_for_machine(request: &http::Request<Body>) -> bool {
     match service(request) {
         CONTAINERS => false,

@@ -1,6 +1,7 @@
 //! Layout of the state directory, and its lock against a second daemon.
 
 pub mod machine_identity;
+mod migrate;
 
 use std::fs::{self, File};
 use std::io;
@@ -139,28 +140,8 @@ impl StateDir {
         files::create_private_dir(&worker).map_err(io_error("create", &worker))?;
         files::require_format(&worker, WORKER_FORMAT)?;
         files::require_format(run_dir, RUN_FORMAT)?;
-        state_dir.migrate_old_layout()?;
+        migrate::layout(&state_dir)?;
         Ok(state_dir)
-    }
-
-    /// Migrates the layout of the first releases: moves their endpoints file to the agent's
-    /// directory unless the one there is newer, and removes their list of managers, which the
-    /// settings contain too.
-    fn migrate_old_layout(&self) -> Result<(), Error> {
-        let previous = self.worker().join(ENDPOINTS);
-        let current = self.agent().join(ENDPOINTS);
-        let modified =
-            |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
-        // A missing file has the time `None`, which is less than any other.
-        if modified(&previous) > modified(&current) {
-            let dir = self.agent();
-            files::create_private_dir(&dir).map_err(io_error("create", &dir))?;
-            fs::rename(&previous, &current).map_err(io_error("move", &previous))?;
-        }
-        for path in [previous, self.worker().join("managers")] {
-            files::remove(&path).map_err(io_error("remove", &path))?;
-        }
-        Ok(())
     }
 
     /// Unlocks the directory. Nothing may be written to it afterwards.
@@ -450,7 +431,7 @@ mod tests {
     fn old_settings_are_read_but_newer_and_damaged_ones_are_not() {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::open(dir.path(), &dir.path().join("run")).unwrap();
-        // A file from a release without separate data path addresses.
+        // A file that was stored without separate data path addresses.
         let previous =
             r#"{"listen_addr":"0.0.0.0:2377","advertise_addr":"10.0.0.1:2377","managers":[]}"#;
         fs::write(dir.path().join(SETTINGS), previous).unwrap();

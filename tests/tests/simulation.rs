@@ -114,8 +114,8 @@ async fn separated_leader_is_replaced_and_follows_again() {
     cluster.until("the others elect a leader", has_new_leader).await;
     cluster.create_service("web", 2).await;
     cluster.until("the tasks run", |cluster| web_nodes(cluster).len() == 2).await;
-    let old_manager = cluster.managers[old_leader].manager().unwrap();
-    let knows_web = || old_manager.store().state().service_by_name("web").is_some();
+    let deposed = cluster.managers[old_leader].manager().unwrap();
+    let knows_web = || deposed.store().state().service_by_name("web").is_some();
     assert!(!knows_web());
     cluster.network.heal();
     cluster.until("the separated manager has caught up", |_| knows_web()).await;

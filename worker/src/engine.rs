@@ -264,7 +264,7 @@ fn record_usage(executor: ContainerExecutor, tasks: &TaskGroup) {
     });
 }
 
-/// The directories and the cgroup keep the names of earlier releases, whose containers can remain.
+/// The directories and the cgroup never change their names, because containers outlive upgrades.
 fn open_tools(options: &EngineOptions, images: &Images) -> Tools {
     let options = tools::Options {
         shim: options.shim.clone(),

@@ -14,7 +14,7 @@ pub(crate) async fn follow(mut notices: watch::Receiver<Option<NodeNotice>>, vol
     loop {
         tokio::select! {
             Ok(()) = notices.changed() => {
-                latest = notices.borrow().as_ref().and_then(|notice| notice.volume_owners.clone());
+                latest = notices.borrow().as_ref().map(|notice| notice.volume_owners.clone());
             }
             Ok(()) = changes.changed() => {}
         }

@@ -28,6 +28,8 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-files", &[]),
     ("swarm-events", &["swarm-types"]),
     ("swarm-failure", &[]),
+    ("swarm-http-once", &[]),
+    ("swarm-yaml", &["swarm-types"]),
     ("swarm-host-check", &["swarm-this-process", "swarm-types"]),
     ("swarm-oci", &["swarm-types"]),
     ("swarm-signature", &["swarm-types", "swarm-oci"]),
@@ -36,11 +38,11 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-syntax", &["swarm-types"]),
     ("swarm-findings", &["swarm-types", "swarm-proto", "swarm-syntax", "swarm-template"]),
     ("swarm-notifier", &["swarm-types", "swarm-acme", "swarm-registry"]),
-    ("swarm-compose", &["swarm-types", "swarm-syntax"]),
+    ("swarm-compose", &["swarm-types", "swarm-syntax", "swarm-yaml"]),
     ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
     ("swarm-selection", &["swarm-types", "swarm-syntax", "swarm-dockerfile"]),
     ("swarm-identity", &["swarm-types", "swarm-files"]),
-    ("swarm-transport", &["swarm-types", "swarm-identity", "swarm-background"]),
+    ("swarm-transport", &["swarm-types", "swarm-identity", "swarm-background", "swarm-http-once"]),
     ("swarm-raft", &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"]),
     // Several planners need the sealed settings of backups, so the store opens them.
     ("swarm-store", &["swarm-types", "swarm-proto", "swarm-seal"]),
@@ -79,6 +81,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-runtime",
         &[
+            "swarm-background",
             "swarm-this-process",
             "swarm-types",
             "swarm-archive",
@@ -91,6 +94,8 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-volume",
         &[
+            "swarm-http-once",
+            "swarm-this-process",
             "swarm-project-files",
             "swarm-types",
             "swarm-archive",
@@ -177,6 +182,8 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarmctl",
         &[
+            "swarm-background",
+            "swarm-http-once",
             "swarm-build-version",
             "swarm-compose",
             "swarm-ctl-client",
@@ -240,6 +247,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-ctl-local",
         &[
+            "swarm-background",
             "swarm-archive",
             "swarm-compose",
             "swarm-ctl-client",
@@ -266,7 +274,9 @@ const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-types",
         &[
+            "encoding_rs",
             "getrandom",
+            "hex",
             "ipnet",
             "parking_lot",
             "regex-lite",
@@ -279,11 +289,12 @@ const ALLOWED_EXTERNAL: &[(&str, &[&str])] = &[
         ],
     ),
     // This crate and the following parsers and formats do no I/O.
-    ("swarm-oci", &["ring", "serde", "serde_json", "thiserror"]),
+    ("swarm-oci", &["hex", "ring", "serde", "serde_json", "thiserror"]),
     ("swarm-syntax", &["serde_json"]),
     ("swarm-selection", &["regex-lite", "thiserror"]),
     ("swarm-docker-wire", &["base64", "ipnet", "serde", "serde_json", "thiserror"]),
-    ("swarm-compose", &["granit-parser", "indexmap", "ipnet", "serde_json", "strsim"]),
+    ("swarm-compose", &["indexmap", "ipnet", "serde_json", "strsim"]),
+    ("swarm-yaml", &["granit-parser", "indexmap"]),
     ("swarm-dockerfile", &["serde_json", "thiserror"]),
     // It has no async code, so it must use neither tokio nor tonic.
     (

@@ -11,6 +11,7 @@ mod chaos;
 mod check;
 mod circles;
 mod cross;
+mod debt;
 mod demo;
 mod dist;
 mod docs;

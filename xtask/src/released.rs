@@ -1,4 +1,4 @@
-//! Checks that the protobuf messages and swarmctl's list columns of earlier releases remain, as
+//! Checks that the protobuf messages and swarmctl's list columns of the last release remain, as
 //! recorded in `tests/released`, and that each old version of a stored format has a test archive.
 
 use std::path::Path;
@@ -29,6 +29,11 @@ pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     let mut declarations = vec![];
     for (_path, text) in read_files(&root.join("proto/proto"), "proto")? {
         declarations.extend(proto_declarations(&text));
+    }
+    if std::env::var_os("UPDATE_RELEASED").is_none() {
+        let released = std::fs::read_to_string(root.join("tests/released/messages.txt"))?;
+        let deleted = reserved_fields(&released, &declarations);
+        declarations.extend(deleted.into_iter().map(str::to_owned));
     }
     let mut list_columns = vec![];
     for directory in LIST_DIRS {
@@ -65,19 +70,35 @@ fn proto_declarations(text: &str) -> Vec<String> {
         match (words.split_once(' '), delimiter) {
             (Some(("package", name)), ";") => scopes.push(Some(name.to_owned())),
             (Some(("syntax" | "import" | "option", _)), ";") => {}
+            // A deleted field stays as its number, so that no later field reuses that.
+            (Some(("reserved", numbers)), ";") => {
+                let names = scope_name(&scopes);
+                let each = numbers.split(',').map(str::trim);
+                found.extend(each.map(|number| format!("{names}: reserved {number}")));
+            }
             // Moving a field into a `oneof` does not change the message, so it adds no name.
             (Some(("oneof", _)), "{") => scopes.push(None),
             (Some((_, name)), "{") => scopes.push(Some(name.to_owned())),
             (_, "}") => drop(scopes.pop()),
-            (Some(_), ";") => {
-                let names =
-                    scopes.iter().filter_map(Option::as_deref).collect::<Vec<_>>().join(".");
-                found.push(format!("{names}: {words}"));
-            }
+            (Some(_), ";") => found.push(format!("{}: {words}", scope_name(&scopes))),
             _ => {}
         }
     }
     found
+}
+
+fn scope_name(scopes: &[Option<String>]) -> String {
+    scopes.iter().filter_map(Option::as_deref).collect::<Vec<_>>().join(".")
+}
+
+/// The released fields whose numbers are now `reserved`, and which therefore count as present.
+fn reserved_fields<'a>(released: &'a str, declarations: &[String]) -> Vec<&'a str> {
+    let is_reserved = |field: &&str| {
+        let scope = text_before(field, ": ");
+        let number = field.rsplit_once(" = ").map(|(_, number)| number);
+        number.is_some_and(|number| declarations.contains(&format!("{scope}: reserved {number}")))
+    };
+    released.lines().filter(is_reserved).collect()
 }
 
 /// The columns of swarmctl's lists that templates and JSON can name. Its source declares them with
@@ -203,6 +224,13 @@ mod tests {
             "a.v1.M: repeated string x = 2",
         ];
         assert_eq!(proto_declarations(text), expected);
+    }
+
+    #[test]
+    fn deleted_field_must_be_reserved() {
+        let declarations = proto_declarations("package a; message M { reserved 1, 3; }");
+        let released = "a.M: string x = 1\na.M: string y = 2\na.N: string z = 3\n";
+        assert_eq!(reserved_fields(released, &declarations), ["a.M: string x = 1"]);
     }
 
     #[test]

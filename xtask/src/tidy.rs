@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::guarantees::{Tests, in_backticks};
 use crate::{
-    architecture, build, circles, features, manual, released, story, style, versions, wording,
+    architecture, build, circles, debt, features, manual, released, story, style, versions, wording,
 };
 
 const FILE_LINES_MAX: usize = 600;
@@ -80,6 +80,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         check_size(&relative_name(&file), file.metadata()?.len(), &mut errors);
     }
     released::check(root, &mut errors)?;
+    debt::check(root, &mut errors)?;
     story::check_guides(root, &mut errors)?;
     if let Err(error) = versions::check_unused(root, versions::CURRENT) {
         errors.push(format!("{error:#}"));

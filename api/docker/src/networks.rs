@@ -101,11 +101,10 @@ fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEn
             let found = endpoint.addresses.iter().find(|address| has_family(&address.addr()));
             found.map_or_else(String::new, ToString::to_string)
         };
-        let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
         let wire_endpoint = Endpoint {
             name: endpoint.name.clone(),
             endpoint_id: endpoint_id(endpoint.container, network),
-            mac_address: mac.join(":"),
+            mac_address: types::network::mac_text(&endpoint.mac),
             ipv4_address: address_text(IpAddr::is_ipv4),
             ipv6_address: address_text(IpAddr::is_ipv6),
         };

@@ -20,13 +20,7 @@ pub(crate) async fn update(
     api: &ControlApi,
     request: wire::UpdateClusterRequest,
 ) -> Result<wire::UpdateClusterResponse, Error> {
-    let mut spec = request.spec.map(ClusterSpec::try_from).transpose().map_err(malformed)?;
-    // Older clients know neither the signing keys nor this flag, so the stored keys are kept.
-    if !request.replace_trusted_keys
-        && let Some(spec) = &mut spec
-    {
-        spec.trusted_keys = api.cluster()?.spec.trusted_keys;
-    }
+    let spec = request.spec.map(ClusterSpec::try_from).transpose().map_err(malformed)?;
     let update = ClusterUpdate {
         spec: spec.map(|spec| (spec, version(request.version))),
         rotate_unlock_key: request.rotate_unlock_key,
@@ -70,6 +64,7 @@ pub(crate) async fn rotate_root(
 fn cluster_to_wire(view: &ClusterView) -> wire::ClusterView {
     let issuer = view.issuer.as_ref();
     wire::ClusterView {
+        level: view.level,
         id: view.id.to_string(),
         meta: Some((&view.meta).into()),
         spec: Some((&view.spec).into()),

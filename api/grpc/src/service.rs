@@ -168,7 +168,7 @@ pub(crate) async fn remove(
     let mut warnings = crate::warnings(&api.risks_of_service_removal(&request.key)?);
     warnings.extend(api.service_removal_interruptions(&request.key)?);
     let id = api.remove_service(&request.key).await?.to_string();
-    Ok(wire::RemoveServiceResponse { id, released_volumes: vec![], warnings })
+    Ok(wire::RemoveServiceResponse { id, warnings })
 }
 
 pub(crate) async fn list_tasks(

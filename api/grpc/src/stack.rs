@@ -99,13 +99,14 @@ pub(crate) async fn rules(
     let builds = api.reusable_builds(&request.name).await?;
     let stack = api.stack_rules(&request.name)?;
     Ok(wire::GetStackRulesResponse {
-        knows_fixed_addresses: true,
         rules: stack.rules.map(|rules| proto::objects::Rules::from(rules).into()),
         directory_volumes: Vec::from_iter(stack.directory_volumes),
-        plans_saving: true,
-        selects_node: true,
         reusable_builds: builds.iter().map(Into::into).collect(),
         notes: Some((&stack.notes).into()),
+        // previous release: without these three flags, its client refuses files or saves no data.
+        knows_fixed_addresses: true,
+        plans_saving: true,
+        selects_node: true,
     })
 }
 
@@ -167,7 +168,7 @@ pub(crate) async fn remove(
     request: wire::RemoveStackRequest,
 ) -> Result<wire::RemoveStackResponse, Error> {
     let plan = api.remove_stack(&request.name, request.wait).await?;
-    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()), released_volumes: vec![] })
+    Ok(wire::RemoveStackResponse { plan: Some((&plan).into()) })
 }
 
 pub(crate) async fn list_deployments(

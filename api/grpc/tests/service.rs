@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use hyper_util::rt::TokioIo;
 use proto::control as wire;
 use proto::control::control_client::ControlClient;
+use store::Store;
 use store::testing::LocalProposer;
-use store::{Action, Propose as _, Store};
 use swarm_api_grpc::ControlService;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
@@ -91,7 +91,6 @@ impl LeaderRequests for FakeLeader {
 
 struct TestServer {
     client: ControlClient,
-    proposer: Arc<LocalProposer>,
     /// Dropping this stops the server.
     _server: JoinSet<()>,
     _dir: tempfile::TempDir,
@@ -100,8 +99,7 @@ struct TestServer {
 async fn serve() -> TestServer {
     let store = Store::new();
     let proposer = Arc::new(LocalProposer::new(store.clone()));
-    let api =
-        ControlApi::new(store, proposer.clone(), Arc::new(SingleManager), Arc::new(FakeLeader));
+    let api = ControlApi::new(store, proposer, Arc::new(SingleManager), Arc::new(FakeLeader));
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("socket");
     let listener = UnixListenerStream::new(UnixListener::bind(&path).unwrap());
@@ -110,7 +108,7 @@ async fn serve() -> TestServer {
         let router = Server::builder().add_routes(ControlService::routes(api));
         router.serve_with_incoming(listener).await.unwrap();
     });
-    TestServer { client: connect(&path).await, proposer, _server: server, _dir: dir }
+    TestServer { client: connect(&path).await, _server: server, _dir: dir }
 }
 
 async fn connect(path: &Path) -> ControlClient {
@@ -225,29 +223,4 @@ async fn logs_report_missing_nodes() {
     assert_eq!(first.lines[0].stream, proto::logs::LogStream::Stderr as i32);
     assert_eq!(logs.message().await.unwrap().unwrap().incomplete, ["node x is down"]);
     assert_eq!(logs.message().await.unwrap_err().code(), Code::Unavailable);
-}
-
-#[tokio::test]
-async fn older_clients_do_not_remove_trusted_keys() {
-    let server = serve().await;
-    let mut cluster = types::testing::cluster();
-    cluster.spec.trusted_keys.push(types::trust::TrustedKey {
-        public_key: include_str!("../../../base/image/signature/src/tests/cosign.pub").to_owned(),
-        ..types::trust::TrustedKey::default()
-    });
-    server.proposer.propose(vec![Action::Create(cluster.into())]).await.unwrap();
-    // An older client sends a spec without keys, and never sets `replace_trusted_keys`.
-    for (replace_trusted_keys, expected_keys) in [(false, 1), (true, 0)] {
-        let stored_cluster =
-            server.client.get_cluster(wire::GetClusterRequest {}).await.unwrap().cluster.unwrap();
-        let request = wire::UpdateClusterRequest {
-            version: stored_cluster.meta.unwrap().version,
-            spec: Some((&types::ClusterSpec::default()).into()),
-            replace_trusted_keys,
-            ..wire::UpdateClusterRequest::default()
-        };
-        let updated = server.client.update_cluster(request).await.unwrap();
-        let spec = updated.cluster.unwrap().spec.unwrap();
-        assert_eq!(spec.trusted_keys.len(), expected_keys);
-    }
 }

@@ -1,5 +1,5 @@
-//! Deployers and their stacks whose containers reach nodes or link-local addresses without a grant,
-//! and services that need a grant for their next start.
+//! Clients that are locked out, stacks of deployers whose containers reach nodes or link-local
+//! addresses without a grant, and services that need a grant for their next start.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use types::{ServiceSpec, Timestamp};
 
 use crate::{NamedFinding, Subject};
 
-/// The findings of deployers, and then one for each of their stacks.
+/// The findings of clients, and then one for each of their stacks.
 pub fn findings<'a>(
     clients: &[Client],
     services: impl IntoIterator<Item = &'a ServiceSpec>,
@@ -25,7 +25,7 @@ pub fn findings<'a>(
         // A stack keeps running after its key has expired, so such keys count too.
         let deployers = clients.iter().filter_map(|client| client.confinement.as_ref());
         for deployer in deployers.filter(|deployer| deployer.has_stack(stack)) {
-            let open = deployer.ungranted().without(Blocked::of(&spec.task.container.labels));
+            let open = deployer.blocked().without(Blocked::of(&spec.task.container.labels));
             if open.is_any() {
                 stacks.entry(stack.clone()).or_insert_with(|| of_service(&spec.name, open));
             }
@@ -38,24 +38,13 @@ pub fn findings<'a>(
         .collect()
 }
 
-/// The problem of a client that is locked out, or of a deployer without the firewall.
+/// The problem of a client that is locked out.
 #[must_use]
 pub fn of_client(client: &Client) -> Option<Finding> {
     let name = &client.name;
-    if client.is_locked_out {
+    client.is_locked_out.then(|| {
         let problem = format!("client {name} is locked out, because the root CA was rotated");
         let remedy = format!("run `swarmctl client renew {name}`, and import its new context");
-        return Some(Finding::warning(Check::Deployers, problem, remedy));
-    }
-    client.confinement.as_ref().is_some_and(|deployer| !deployer.is_firewalled).then(|| {
-        let problem = format!(
-            "deployer {name} was created before all managers had version 0.4, so its containers \
-             and builds reach the servers of nodes and link-local addresses"
-        );
-        let remedy = format!(
-            "after the upgrade, run `swarmctl client rm {name}` and create it again, with `--allow \
-             nodes` or `--allow link-local` if it needs them"
-        );
         Finding::warning(Check::Deployers, problem, remedy)
     })
 }
@@ -84,8 +73,7 @@ fn of_service(name: &str, open: Blocked) -> Finding {
         "service {name} reaches destinations for which a deployer of its stack has no grant ({open})"
     );
     let remedy = format!(
-        "add `{BLOCKED_LABEL}: {open}` to its `labels`, and deploy the stack with a deployer of \
-         version 0.4 or later"
+        "add `{BLOCKED_LABEL}: {open}` to its `labels`, and deploy the stack with a deployer"
     );
     Finding::warning(Check::Deployers, problem, remedy)
 }
@@ -102,12 +90,12 @@ mod tests {
     #[test]
     fn access_without_a_grant_is_named() {
         let now = Timestamp::from_secs(1);
-        for (is_firewalled, grants, stack, blocked, expected) in [
-            (false, "", "shop", Blocked::default(), "ci shop"),
-            (false, "", "other", Blocked::default(), "ci"),
-            (true, "nodes", "shop", Blocked::default(), "shop"),
-            (true, "nodes link-local", "shop", Blocked::default(), ""),
-            (true, "", "shop", Blocked::ALL, ""),
+        for (grants, stack, blocked, expected) in [
+            ("", "shop", Blocked::default(), "shop"),
+            ("", "other", Blocked::default(), ""),
+            ("nodes", "shop", Blocked::default(), "shop"),
+            ("nodes link-local", "shop", Blocked::default(), ""),
+            ("", "shop", Blocked::ALL, ""),
         ] {
             let grants = grants.split_whitespace().map(str::to_owned).collect();
             let stacks = vec!["shop".to_owned()];
@@ -116,7 +104,7 @@ mod tests {
                 role: ClientRole::Deployer,
                 created_at: now,
                 expires_at: Timestamp::from_secs(2),
-                confinement: Some(Confinement { stacks, grants, is_firewalled }),
+                confinement: Some(Confinement { stacks, grants }),
                 is_locked_out: false,
             };
             let mut spec = ServiceSpec::default();

@@ -23,13 +23,7 @@ pub(crate) fn findings(
     now: Timestamp,
 ) -> Vec<NamedFinding> {
     let found = views.iter().filter_map(|ServiceView { service, .. }| {
-        let counts = |route: &&FailingRoute| {
-            route.service == service.id
-                && !matches!(
-                    route.failure,
-                    RequestFailure::Refused | RequestFailure::UntrustedRelay(_)
-                )
-        };
+        let counts = |route: &&FailingRoute| route.service == service.id && route.relay().is_none();
         let own = || failing.iter().filter(counts);
         let worst = own().max_by_key(|route| route.failed)?;
         let mut finding = of_route(service, worst)?;
@@ -194,7 +188,7 @@ fn of_route(service: &Service, failing: &FailingRoute) -> Option<Finding> {
             "the proxy answers 503, because it lacks the passwords of the route".to_owned(),
             format!("create or repair the secret {}", route.auth.as_deref().unwrap_or("of auth")),
         ),
-        RequestFailure::Refused | RequestFailure::UntrustedRelay(_) => return None,
+        RequestFailure::UntrustedRelay(_) => return None,
     };
     let FailingRoute { failed, requests, period, .. } = failing;
     let period = human::duration(*period).to_lowercase();
@@ -327,7 +321,7 @@ mod tests {
             (error, 0, view(2, "db", 0, 0), Some("500; db has no running task")),
             (error, 0, view(2, "db", 1, 880), Some("500; db was deployed 2 minutes ago")),
             (error, 880, view(2, "db", 1, 0), Some("web was deployed 2 minutes ago")),
-            (RequestFailure::Refused, 880, view(2, "db", 1, 0), None),
+            (RequestFailure::UntrustedRelay([10, 0, 0, 9].into()), 880, view(2, "db", 1, 0), None),
         ] {
             let failing = FailingRoute {
                 service: types::ServiceId::from_number(1),

@@ -7,7 +7,6 @@ use proto::convert::ServiceView;
 use syntax::natural;
 use types::container_spec::MountKind;
 use types::deployment::Stage;
-use types::feature_level::{RELEASE_LEVEL as TRIALS_LEVEL, supports};
 use types::finding::{Check, Finding};
 use types::node::NodeState;
 use types::service::labels::ROUTE;
@@ -78,8 +77,7 @@ pub(crate) fn findings(
             .chain(paused_update(service, &tasks, views))
             .chain(deployments::rolled_back(service, &tasks, now))
             .chain(misplaced_route(service))
-            .chain(scaling_problem(service))
-            .chain(ignored_share(service, nodes));
+            .chain(scaling_problem(service));
         findings.extend(service_findings.map(|finding| (Subject::of_service(service), finding)));
     }
     let services: Vec<Service> = views.iter().map(|view| view.service.clone()).collect();
@@ -280,18 +278,6 @@ fn scaling_problem(service: &Service) -> Option<Finding> {
         service.spec.name
     );
     Some(Finding::warning(Check::Autoscaling, &scaling.problem, remedy))
-}
-
-/// Reports a node whose daemon is too old to divide traffic between old and new tasks of a trial
-/// (a canary or blue-green deployment). Such a node can join or return after the trial has started.
-fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
-    let _trial = service.open_trial()?;
-    let node = nodes
-        .iter()
-        .find(|node| node.status.state == NodeState::Ready && !supports(node, TRIALS_LEVEL))?;
-    let problem = format!("node {} ignores the share of the new tasks", node.hostname());
-    let remedy = format!("upgrade it, or run `{}`", service.spec.rollback_command());
-    Some(Finding::error(Check::Update, problem, remedy))
 }
 
 #[cfg(test)]

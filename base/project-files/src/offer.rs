@@ -30,10 +30,9 @@ pub struct Offer {
     /// The paths that each service mounts. Those that the project lacks are not in the listing.
     pub mounts: BTreeMap<String, BTreeSet<FilePath>>,
     pub if_changed: IfChanged,
-    /// Whether the client applies `Comparison::other_umask`. Those of version 0.4 do not.
+    // previous release: without this flag, its nodes ignore the umask of the client.
     #[serde(default)]
     pub adapts_modes: bool,
-    /// Clients of version 0.4 send none, and its nodes ignore them.
     #[serde(default)]
     pub(crate) owners: Owners,
     /// The contents that follow the offer, in this order.

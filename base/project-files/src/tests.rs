@@ -67,7 +67,6 @@ impl World {
     fn compare(&self) -> (Source, Comparison) {
         let mut source = Source::default();
         source.offer.if_changed = self.if_changed;
-        source.offer.adapts_modes = true;
         for (number, mount) in self.mounts.iter().enumerate() {
             let mounted = source.add(&self.at("laptop").join(mount), &path(mount)).unwrap();
             source.offer.mounts.insert(number.to_string(), [mounted].into());
@@ -163,11 +162,6 @@ fn checkout_with_another_umask_keeps_the_listings() {
     let (source, comparison) = world.compare();
     assert!(comparison.is_staged && comparison.changes.is_empty(), "{comparison:?}");
     assert_eq!(source.offer.digests(), first);
-
-    // A client of version 0.4 labels its services with its own modes, so it has to stage those.
-    let mut offer = Offer { adapts_modes: false, ..source.offer };
-    offer.listing = listing_of(&world.at("laptop"));
-    assert!(!world.store.compare(offer).unwrap().is_staged);
 
     world.write("laptop/b", "2");
     assert_eq!(world.deploy()["1"], first["1"], "an edit of another file changes no mode");

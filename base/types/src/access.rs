@@ -106,8 +106,7 @@ pub struct Client {
     /// Set for the role deployer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confinement: Option<Confinement>,
-    /// Whether the root CA that has signed its certificate was replaced. This only informs users,
-    /// so older managers may lose it.
+    /// Whether the root CA that has signed its certificate was replaced. This only informs users.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_locked_out: bool,
 }

@@ -224,8 +224,6 @@ pub struct BackupResult {
     pub error: String,
     /// The value of [`BackupRecord::requests`] when the last attempt began.
     pub served_requests: u64,
-    /// The value of [`Health::checked_at`], for earlier releases.
-    pub pruned_at: Timestamp,
     /// See [`Snapshot::counter`]; 0 without one.
     pub counter: u64,
     /// Whether the snapshot was made after the slot had stopped, so that it needs no further one.
@@ -243,7 +241,7 @@ pub struct BackupResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotResult {
     pub task: Option<TaskId>,
-    /// It only counts without a task, because earlier releases do not send it.
+    /// It only counts without a task, which otherwise names the slot.
     pub subject: Subject,
     pub set_up_at: Timestamp,
     pub result: BackupResult,

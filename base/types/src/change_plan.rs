@@ -35,7 +35,7 @@ pub struct ChangePlan {
     pub tasks: Vec<TaskPlan>,
     /// Number of tasks of the affected services that would continue to run.
     pub kept_tasks: u64,
-    /// Warnings about valid but unusual settings, followed by the text of each risk.
+    /// Warnings about valid but unusual settings. They repeat no risk and no objection.
     pub warnings: Vec<String>,
     #[serde(default)]
     pub risks: Vec<Risk>,
@@ -56,7 +56,7 @@ pub struct ChangePlan {
     pub volume_nodes: BTreeMap<String, NodeId>,
     /// In a deployment that is not stored yet, the data to save before it.
     #[serde(skip)]
-    pub saving: SavePlan,
+    pub saving: Option<SavePlan>,
 }
 
 /// A reason why a task should not stop on purpose.
@@ -84,16 +84,20 @@ pub enum ObjectionKind {
 impl ChangePlan {
     /// The names of the services that exist after the change.
     pub fn services(&self) -> impl Iterator<Item = &str> {
-        let services = self.objects.iter().filter(|object| object.kind == "service");
+        let services = self.objects.iter().filter(|object| object.is_service());
         services.filter(|object| object.effect != ObjectEffect::Remove).map(|object| &*object.name)
     }
 
-    /// Adds risks. They also become warnings, because older clients only show those.
+    /// The texts of the warnings, and then those of the risks.
     #[must_use]
-    pub fn with_risks(mut self, risks: Vec<Risk>) -> Self {
-        self.warnings.extend(risks.iter().map(Risk::to_string));
-        self.risks.extend(risks);
-        self
+    pub fn warnings_and_risks(&self) -> Vec<String> {
+        self.warnings.iter().cloned().chain(self.risks.iter().map(Risk::to_string)).collect()
+    }
+
+    /// Whether the plan is for a node, whose change does not wait for objections as updates do.
+    #[must_use]
+    pub fn is_of_node(&self) -> bool {
+        self.objects.iter().any(ObjectPlan::is_node)
     }
 }
 
@@ -106,6 +110,18 @@ pub struct ObjectPlan {
     pub effect: ObjectEffect,
     /// Fields whose value would change. For a new object, all fields that have a value.
     pub fields: Vec<FieldChange>,
+}
+
+impl ObjectPlan {
+    #[must_use]
+    pub fn is_service(&self) -> bool {
+        self.kind == "service"
+    }
+
+    #[must_use]
+    pub fn is_node(&self) -> bool {
+        self.kind == "node"
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use crate::access::Access;
 use crate::backup::Backups;
 use crate::certificate::AcmeAccount;
-use crate::feature_level::{MESH_LEVEL, WIREGUARD_PORT_LEVEL};
 use crate::network::{DATA_PATH_PORT_DEFAULT, WIREGUARD_PORT_DEFAULT};
 use crate::route::RouteSettings;
 use crate::trust::TrustedKey;
@@ -61,8 +60,7 @@ pub struct Cluster {
 pub struct Notifications {
     /// The keys of the findings that the receiver knows.
     pub announced: BTreeSet<String>,
-    /// Those that it knows as errors, with the time of the last message about each. Older managers
-    /// may lose this, which only repeats a message.
+    /// Those that it knows as errors, with the time of the last message about each.
     pub errors: BTreeMap<String, Timestamp>,
     /// The times of the messages of the last hour.
     pub sent_at: Vec<Timestamp>,
@@ -238,17 +236,6 @@ impl ClusterNetworkSpec {
     #[must_use]
     pub fn wireguard_port(&self) -> u16 {
         self.wireguard_port.unwrap_or(WIREGUARD_PORT_DEFAULT)
-    }
-
-    /// A setting that a daemon with this feature level would ignore, so that it would not reach the
-    /// other nodes.
-    #[must_use]
-    pub fn beyond(&self, feature_level: u32) -> Option<&'static str> {
-        if self.mesh && feature_level < MESH_LEVEL {
-            return Some("a mesh");
-        }
-        let is_ignored = self.wireguard_port.is_some() && feature_level < WIREGUARD_PORT_LEVEL;
-        is_ignored.then_some("another port for WireGuard")
     }
 }
 

@@ -39,10 +39,6 @@ pub struct Confinement {
     pub stacks: Vec<String>,
     /// As users write them, such as `exec` or `port=8080`.
     pub grants: Vec<String>,
-    /// False if it was created before the managers supported the firewall. Its containers
-    /// then keep their access to everything. Managers ignore the value in a request.
-    #[serde(default)]
-    pub is_firewalled: bool,
 }
 
 impl Confinement {
@@ -116,16 +112,10 @@ impl Confinement {
         self.grants.iter().any(|other| other == grant)
     }
 
-    /// The destinations for which it has no grant.
-    #[must_use]
-    pub fn ungranted(&self) -> Blocked {
-        Blocked { nodes: !self.has(NODES), link_local: !self.has(LINK_LOCAL) }
-    }
-
-    /// The destinations that its containers and builds must not reach.
+    /// The destinations that its containers and builds must not reach: those without a grant.
     #[must_use]
     pub fn blocked(&self) -> Blocked {
-        if self.is_firewalled { self.ungranted() } else { Blocked::default() }
+        Blocked { nodes: !self.has(NODES), link_local: !self.has(LINK_LOCAL) }
     }
 
     #[must_use]
@@ -235,7 +225,7 @@ mod tests {
 
     fn confinement(stacks: &str, grants: &str) -> Confinement {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        Confinement { stacks: words(stacks), grants: words(grants), is_firewalled: true }
+        Confinement { stacks: words(stacks), grants: words(grants) }
     }
 
     #[test]

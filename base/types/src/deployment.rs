@@ -24,7 +24,7 @@ pub const DEPLOYMENTS_MAX: usize = 10;
 /// back, and each leader has its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moment {
-    /// Zero if an older daemon has written the change.
+    /// Zero if the change was stored before this field existed.
     pub version: Version,
     pub time: Timestamp,
 }
@@ -91,7 +91,7 @@ impl std::fmt::Display for Commit {
 }
 
 impl Deployment {
-    /// Placeholder for an object that an older daemon has stored without a deployment.
+    /// Placeholder for an object that was stored before deployments were recorded.
     #[must_use]
     pub fn unrecorded(created_at: Timestamp) -> Self {
         Self { number: 1, created_at, ..Self::default() }
@@ -147,8 +147,7 @@ pub struct Rollout {
     pub stops_anyway_until: u64,
 }
 
-/// The position of a service in the sequence of its stack's deployment. Earlier releases lose it,
-/// and then only test the conditions of `depends_on`.
+/// The position of a service in the sequence of its stack's deployment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
     /// Its turn has come, or it is in no sequence.

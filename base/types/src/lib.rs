@@ -112,14 +112,14 @@ pub struct Meta {
     pub created_at: Timestamp,
     /// Time of the last change, by the clock of the manager that proposed it.
     pub updated_at: Timestamp,
-    /// The first version; zero if an earlier release has stored the object. Not in Docker's JSON.
+    /// The first version; zero if the object was stored without it. Not in Docker's JSON.
     #[serde(skip)]
     pub created_version: Version,
 }
 
 impl Meta {
     /// The key that sorts objects from the oldest to the newest, even if a clock was wrong. The time
-    /// only orders the objects of earlier releases, which are older than all others.
+    /// only orders the objects without a first version, which are older than all others.
     #[must_use]
     pub fn creation(&self) -> (Version, Timestamp) {
         (self.created_version, self.created_at)

@@ -239,6 +239,20 @@ pub struct NetworkAttachment {
 /// A locally administered MAC address.
 pub type Mac = [u8; 6];
 
+/// Writes a MAC address like `02:42:ac:11:00:02`.
+#[must_use]
+pub fn mac_text(mac: &Mac) -> String {
+    mac.map(|byte| format!("{byte:02x}")).join(":")
+}
+
+/// Parses six bytes in hexadecimal notation, separated by colons or hyphens.
+#[must_use]
+pub fn parse_mac(text: &str) -> Option<Mac> {
+    let octets = text.split([':', '-']).map(|octet| hex::FromHex::from_hex(octet).ok());
+    let bytes: Vec<[u8; 1]> = octets.collect::<Option<_>>()?;
+    bytes.concat().try_into().ok()
+}
+
 /// MAC address of an interface, derived from its first IP address: `02:42` and the IPv4 address, as
 /// in Docker, or `02:46` and the last four bytes of an IPv6 address.
 #[must_use]

@@ -141,6 +141,12 @@ impl Node {
             .as_ref()
             .map_or_else(|| self.id.to_string(), |description| description.hostname.clone())
     }
+
+    /// Whether its agent has ever opened a session. A node exists before that, as soon as it joins.
+    #[must_use]
+    pub fn has_registered(&self) -> bool {
+        self.description.is_some()
+    }
 }
 
 /// State of a node's certificate.
@@ -166,7 +172,7 @@ impl std::fmt::Debug for KeyDigest {
 
 impl std::fmt::Display for KeyDigest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -247,7 +253,7 @@ pub struct NodeDescription {
     /// Volumes on the node, at most [`NODE_VOLUMES_MAX`]. They determine where tasks can run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<NodeVolume>,
-    /// Drivers of volumes, including `local`. Empty from nodes of older releases.
+    /// Drivers of volumes, including `local`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_drivers: Vec<String>,
     /// The volumes that users have removed most recently, so that managers do not count them as
@@ -263,17 +269,16 @@ pub struct NodeDescription {
     /// Progress of the volume moves in which the node takes part.
     #[serde(skip)]
     pub volume_moves: Vec<MoveReport>,
-    /// Highest feature level that the daemon supports; 0 from the first releases.
+    /// Highest feature level that the daemon supports.
     pub feature_level: u32,
     /// Whether its default log driver keeps no local logs, so that `service logs` shows nothing.
     pub has_unreadable_logs: bool,
     #[serde(skip)]
     pub disk: DiskState,
-    /// Whether its disk will soon be nearly full. This only informs users, so older managers may
-    /// lose it.
+    /// Whether its disk will soon be nearly full. This only informs users.
     #[serde(skip)]
     pub is_disk_filling: bool,
-    /// The controllers that its kernel lacks or has disabled. Older daemons report none.
+    /// The controllers that its kernel lacks or has disabled.
     #[serde(skip)]
     pub missing_controllers: Vec<CgroupController>,
     /// The bind mounts in which services have stored data, the latest first. Set by managers.
@@ -323,13 +328,13 @@ pub struct NodeVolume {
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
     /// Whether its files end with each container. Such a volume ties no task to its node, so it also
-    /// counts as shared. Older daemons do not report or store this.
+    /// counts as shared.
     #[serde(skip)]
     pub is_tmpfs: bool,
     /// Time at which a user restored it from an archive; zero if it was not restored.
     #[serde(skip)]
     pub imported_at: Timestamp,
-    /// Whether a local container may be writing to it. Older daemons do not report or store this.
+    /// Whether a local container may be writing to it.
     #[serde(skip)]
     pub has_local_writer: bool,
     /// The slots that have last used it. The leader sets them, and they outlast their tasks.
@@ -351,7 +356,7 @@ pub struct SlotName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeImage {
-    /// Image ID; empty from nodes of older releases.
+    /// Image ID; empty in a description that was stored before nodes reported it.
     #[serde(rename = "ID")]
     pub id: String,
     /// Complete names, such as `docker.io/library/web:1`.
@@ -368,10 +373,10 @@ pub struct NodeImage {
     pub created: Timestamp,
     #[serde(skip)]
     pub visibility: Visibility,
-    /// The paths that it declares with `VOLUME`. Older daemons do not report or store them.
+    /// The paths that it declares with `VOLUME`.
     #[serde(skip)]
     pub volumes: Vec<String>,
-    /// See [`crate::volume_layout::data_variables`]. Older daemons do not report or store them.
+    /// See [`crate::volume_layout::data_variables`].
     #[serde(skip)]
     pub data_variables: Vec<String>,
 }
@@ -410,13 +415,13 @@ pub struct NodeNetwork {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
     /// The addresses at which others can reach it whenever it is a manager, the advertised one
-    /// first. At most [`LISTED_ADDRS_MAX`]. Older daemons do not report or store them.
+    /// first. At most [`LISTED_ADDRS_MAX`].
     #[serde(skip)]
     pub listed_addrs: Vec<SocketAddr>,
 }
 
 impl NodeNetwork {
-    /// Subnets that the machine uses. Nodes of older releases only report `data_path`.
+    /// Subnets that the machine uses. A stored description can lack `machine_subnets`.
     pub fn used_subnets(&self) -> impl Iterator<Item = IpNet> {
         let data_path = self.data_path.iter().copied().map(IpNet::from);
         self.machine_subnets.iter().copied().chain(data_path)

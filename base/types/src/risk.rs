@@ -46,6 +46,14 @@ pub enum RiskKind {
     Other,
 }
 
+impl Risk {
+    /// Whether both are the same harm, although their texts may differ.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.kind, &self.service, &self.subject) == (other.kind, &other.service, &other.subject)
+    }
+}
+
 impl std::fmt::Display for Risk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.problem, self.remedy)

@@ -145,11 +145,11 @@ impl Route {
         }
     }
 
-    /// The same route with only the options that all releases with routes can parse.
+    /// The same route with only the options that a task records.
     #[must_use]
     pub fn basic(&self) -> Self {
         let tls = match &self.tls {
-            // These releases refuse `tls=auto` for a wildcard.
+            // The parser refuses `tls=auto` for a wildcard.
             Tls::Dns | Tls::Auto if !self.is_in_dns() => Tls::Off,
             Tls::Dns => Tls::Auto,
             other => other.clone(),
@@ -165,7 +165,7 @@ impl Route {
         }
     }
 
-    /// Whether it needs [`crate::feature_level::ROUTE_OPTIONS_LEVEL`].
+    /// Whether it has options beyond the [basic ones](Self::basic).
     #[must_use]
     pub fn has_later_options(&self) -> bool {
         *self != self.basic()

@@ -74,10 +74,10 @@ pub struct Service {
     /// The last request that created or updated the service, if it is traced.
     #[serde(skip)]
     pub trace: Option<TraceContext>,
-    /// The change that has led to the spec; `None` if an older daemon has stored the service.
+    /// The change that has led to the spec; `None` if it was stored before changes were recorded.
     #[serde(skip)]
     pub deployment: Option<Deployment>,
-    /// Its outcome, and which spec works. Older daemons store none, so use [`Self::rollout`].
+    /// Its outcome, and which spec works. A stored service can lack it, so use [`Self::rollout`].
     #[serde(skip)]
     pub rollout: Option<Rollout>,
     /// Whether it runs no tasks, because the [data](crate::deployment::data) of its stack returns.
@@ -193,7 +193,7 @@ impl Service {
         self.update_status.as_ref().map(|status| status.state)
     }
 
-    /// The change that has led to the spec, or a placeholder if an older daemon has stored none.
+    /// The change that has led to the spec, or a placeholder if none was stored.
     #[must_use]
     pub fn present_deployment(&self) -> Deployment {
         let recorded = self.deployment.clone();
@@ -290,8 +290,7 @@ impl ServiceSpec {
 
 /// The JSON in which a client of Docker's API has written a spec, so that answers can repeat it.
 ///
-/// All spellings compare as equal, so that none counts as a change: older managers drop this
-/// field, and must still come to the same decisions.
+/// All spellings compare as equal, so that none counts as a change.
 #[derive(Clone, Debug, Default)]
 pub struct Spelling(pub String);
 

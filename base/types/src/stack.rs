@@ -159,10 +159,11 @@ pub struct Stack {
     pub previous: Option<StackObjects>,
     /// Networks that no longer belong to the stack, and are removed as soon as no task uses them.
     pub leaving: Vec<NetworkId>,
-    /// The last deployment; `None` if the stack is being removed, or an older daemon has stored it.
+    /// The last deployment; `None` if the stack is being removed, or was stored without one.
     pub deployment: Option<Deployment>,
     /// Whether deployers must [block destinations](crate::blocked) for its containers. False for a
-    /// stack that an older daemon has created, until one of its services blocks any.
+    /// stack of `docker stack deploy` or from before the firewall, until one of its services
+    /// blocks any.
     pub is_firewalled: bool,
     /// Under Compose's rules, the sources of its volumes and writable bind mounts. Bind mounts and
     /// the volumes of paths have a node. The record outlasts the stack while they may have data.
@@ -174,7 +175,7 @@ pub struct Stack {
 }
 
 /// The notes of the last deployment's client about its files, for the next deployment. Each number
-/// is a [`fingerprint`], so the managers learn no paths. Older clients note nothing.
+/// is a [`fingerprint`], so the managers learn no paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileNotes {
     /// The absolute path of the project.

@@ -3,6 +3,7 @@
 pub mod connect;
 pub mod context;
 pub mod daemon_address;
+mod level;
 pub mod session;
 pub mod ssh;
 pub mod stale;

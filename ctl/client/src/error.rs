@@ -92,8 +92,7 @@ impl Error {
                 }
             }
             Self::NotExecuted(error) => error.name_refused_command(command),
-            // A daemon also refuses the calls that it does not know. That has another message.
-            Self::Refused(status) if proto::legacy::unknown_rpc(status).is_none() => {
+            Self::Refused(status) => {
                 if let Some(refusal) = texts::refusal_without_rpc(status) {
                     *status = tonic::Status::new(status.code(), format!("{refusal}`{command}`"));
                 }
@@ -205,12 +204,6 @@ fn message(status: &tonic::Status) -> String {
                 with `swarmctl client renew NAME` on a manager"
             .to_owned();
     }
-    if let Some(rpc) = proto::legacy::unknown_rpc(status) {
-        return format!(
-            "the daemon does not support this command ({rpc}): it has an earlier version than \
-             swarmctl, upgrade it"
-        );
-    }
     // Only a status that the transport has created on this side has a source.
     let is_transport_error = std::error::Error::source(status).is_some()
         && matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown);
@@ -278,7 +271,6 @@ mod tests {
                 "a remote deployer may not call `swarmctl node ls`: use a client with the role",
             ),
             ("a remote operator may not call /a.B/C", "may not call `swarmctl node ls`: run it on"),
-            ("a remote operator may not call /swarm.local.v1.B/C", "an earlier version"),
             ("the stack is not yours", "the stack is not yours"),
         ] {
             let mut error = Error::Several(vec![tonic::Status::permission_denied(text).into()]);

@@ -69,8 +69,7 @@ pub async fn set_role(
             spec.role = role;
             Ok(())
         };
-        // A constraint on the role can end tasks. Older managers cannot plan, and the change itself
-        // reports all other errors.
+        // A constraint on the role can end tasks. If the plan fails, the change reports the error.
         if let Ok(planned) = plan(connection, key, assign_role).await {
             output::warnings(&planned.risks);
             if let Err(declined) = consent.obtain(&Vec::from_iter(&planned.objections)).await {

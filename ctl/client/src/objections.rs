@@ -5,7 +5,6 @@ use std::io::{self, IsTerminal as _};
 
 use clap::Args;
 use proto::control::StopAnywayRequest;
-use tonic::Code;
 use types::change_plan::Objection;
 
 use crate::connection::connect::Connection;
@@ -31,11 +30,8 @@ impl StopAnyway {
             return Ok(());
         }
         let keys = services.into_iter().map(str::to_owned).collect();
-        match connection.control().stop_anyway(StopAnywayRequest { keys }).await {
-            // The updates of older managers do not wait.
-            Err(status) if status.code() != Code::Unimplemented => Err(status.into()),
-            Ok(_) | Err(_) => Ok(()),
-        }
+        connection.control().stop_anyway(StopAnywayRequest { keys }).await?;
+        Ok(())
     }
 }
 

@@ -93,8 +93,8 @@ impl<'a> Names<'a> {
         Ok(())
     }
 
-    /// Docker and earlier releases ignore links. If they have deployed both services, the same
-    /// files must not restart the target, which is usually a database.
+    /// Docker ignores links, so stored stacks can have both services without the alias. The same
+    /// files must not restart the target then, which is usually a database.
     fn would_change_deployed(&self, project: &Project, user: usize, link: &Link) -> bool {
         let deployed = |key: &str| self.deployed.get(project.service_name(key).as_str()).copied();
         let lacks_alias = |spec: &ServiceSpec| {

@@ -1,6 +1,7 @@
 //! The networks, secrets and configs that a service uses.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use types::Labels;
 use types::secret::{FileTarget, ReferenceTarget};
@@ -87,13 +88,13 @@ pub(crate) struct ContentUse {
     pub(crate) variable: Option<String>,
 }
 
+/// The directory at which the relative target of a config starts.
+pub(crate) const CONFIGS_DIR: &str = "/";
+
 impl ContentUse {
     /// The absolute path of the file in the container. A relative target is below `directory`.
     pub(crate) fn path(&self, directory: &str) -> String {
-        match self.file.name.as_str() {
-            name if name.starts_with('/') => name.to_owned(),
-            name => format!("{directory}/{name}"),
-        }
+        Path::new(directory).join(&self.file.name).display().to_string()
     }
 
     pub(crate) fn target(&self) -> ReferenceTarget {

@@ -9,6 +9,7 @@ use types::network::NetworkDriver;
 use types::secret::{FileTarget, SECRETS_DIR};
 use types::{Labels, NetworkSpec, SecretBytes};
 
+use crate::attachments::CONFIGS_DIR;
 use crate::objects::{Network, Object, Volume};
 use crate::project::Project;
 use crate::service::Service;
@@ -229,8 +230,10 @@ impl Project {
         let mut mounts = vec![];
         let mut files = vec![];
         // A relative target is below `SECRETS_DIR` for a secret, and below the root for a config.
-        let sections =
-            [(&service.secrets, &self.secrets, SECRETS_DIR), (&service.configs, &self.configs, "")];
+        let sections = [
+            (&service.secrets, &self.secrets, SECRETS_DIR),
+            (&service.configs, &self.configs, CONFIGS_DIR),
+        ];
         for (usages, objects, directory) in sections {
             for usage in usages {
                 let path = usage.path(directory);

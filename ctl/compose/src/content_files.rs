@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use yaml::Node;
+
 use crate::context::{Context, Variables};
 use crate::dotenv::Values;
-use crate::node::Node;
 use crate::project::Project;
 use crate::used_files::{FileRole, UsedFile};
 

@@ -6,14 +6,16 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use types::stack::Rules;
-use types::text_file::decode;
+use types::text_file;
+use yaml::{Budget, Map};
 
 use crate::dotenv;
-use crate::node::Map;
 use crate::problem::{NO_KEY_PATH, Origin, Position, Problems};
 use crate::source::{Input, Source, Target};
 use crate::used_files::{FileRole, UsedFile};
-use crate::yaml::Budget;
+
+/// Maximum number of YAML values in all files, including those that aliases repeat.
+const VALUES_MAX: usize = 100_000;
 
 /// Maximum size of a file with text in bytes. Real projects have some kilobytes.
 const TEXT_BYTES_MAX: usize = 2 << 20;
@@ -53,7 +55,7 @@ impl<'a> Context<'a> {
             source,
             directory: input.directory.clone(),
             problems: Problems::new(&input.ignored),
-            budget: Budget::new(),
+            budget: Budget::new(VALUES_MAX),
             variables: Variables::new(),
             empty_map: Map::new(),
             used_files: std::cell::RefCell::default(),
@@ -130,27 +132,23 @@ impl<'a> Context<'a> {
         Ok(bytes)
     }
 
-    pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
-        decode(&self.read_counted(path)?).map_err(io::Error::other)
-    }
-
     /// Reads a file with text, and counts it against [`FILES_MAX`].
-    fn read_counted(&self, path: &Path) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
         self.text_files_read.set(self.text_files_read.get() + 1);
         if self.text_files_read.get() > FILES_MAX {
             let problem = format!("the application has more than {FILES_MAX} files");
             return Err(io::Error::other(problem));
         }
-        self.read(path, TEXT_BYTES_MAX)
+        Ok(text_file::decode(&self.read(path, TEXT_BYTES_MAX)?).into_owned())
     }
 
-    /// Reads a file with variables, as [`dotenv::decode_with`] does.
+    /// Reads a file with variables, which can have the line ends of any system.
     pub(crate) fn read_variables(
         &self,
         path: &Path,
         parse: impl FnOnce(&str) -> Result<dotenv::Values, String>,
     ) -> io::Result<dotenv::Values> {
-        dotenv::decode_with(&self.read_counted(path)?, parse).map_err(io::Error::other)
+        parse(&dotenv::with_line_feeds(&self.read_text(path)?)).map_err(io::Error::other)
     }
 
     /// Adds the variables of environment files, unless `variables` has their names. Among the

@@ -12,9 +12,9 @@ use types::local::{LocalSpec, PortRange};
 use types::secret::SECRETS_DIR;
 
 use self::Rule::{AlwaysPresent, Custom, KeptIfZero, List, Object, Scalar, SortedMap};
-use crate::node::{self, Node};
 use crate::project::Project;
 use crate::service::Service;
+use yaml::Node;
 
 /// How a value of the compose files, whose numbers and booleans are texts, becomes Docker's JSON.
 /// A conversion returns `None` if the JSON is not known, and `Null` to omit the key.
@@ -313,10 +313,10 @@ fn convert_map(rule: &Rule, value: &Value) -> Option<Value> {
 
 fn to_json(node: &Node) -> Value {
     match &node.value {
-        node::Value::Null => Value::Null,
-        node::Value::Text(text) => json!(text),
-        node::Value::List(items) => items.iter().map(to_json).collect(),
-        node::Value::Map(map) => {
+        yaml::Value::Null => Value::Null,
+        yaml::Value::Text(text) => json!(text),
+        yaml::Value::List(items) => items.iter().map(to_json).collect(),
+        yaml::Value::Map(map) => {
             map.iter().map(|(key, node)| (key.as_str(), to_json(node))).collect()
         }
     }

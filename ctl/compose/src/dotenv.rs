@@ -2,33 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use types::text_file::{decode, without_mark};
+use types::text_file;
 
 use crate::interpolate::interpolate;
 
 /// Variables by name. A line without `=` declares a variable without a value.
 pub(crate) type Values = BTreeMap<String, Option<String>>;
 
-/// Decodes a file for `parse`. The file can have a byte order mark, the line ends of any system,
-/// and comments in any encoding.
-pub(crate) fn decode_with(
-    bytes: &[u8],
-    parse: impl FnOnce(&str) -> Result<Values, String>,
-) -> Result<Values, String> {
-    // A file that is not valid Unicode is parsed anyway, with its invalid bytes replaced.
-    let decoded = decode(bytes);
-    let lossy = String::from_utf8_lossy(bytes);
-    let text = without_mark(decoded.as_deref().unwrap_or(&lossy));
-    // Windows ends lines with CR LF, and old macOS with CR alone. Both become LF.
-    let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
-    let values = parse(&text.replace(line_end, "\n"))?;
-    // Invalid bytes are only an error in a name or value, not in a comment.
-    let mut texts = values.keys().chain(values.values().flatten());
-    let is_damaged = texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER));
-    match decoded {
-        Err(problem) if is_damaged => Err(problem),
-        Ok(_) | Err(_) => Ok(values),
-    }
+/// Windows ends lines with CR LF, and old macOS with CR alone. Both become LF.
+pub(crate) fn with_line_feeds(text: &str) -> String {
+    text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n")
 }
 
 /// Reads an environment file with credentials. It has the format of Docker Compose, but each value
@@ -38,9 +21,8 @@ pub fn literal_variables(
     bytes: &[u8],
     lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, String>, String> {
-    let values = decode_with(bytes, |text| {
-        parse_lines(&text.replace('\r', "\n"), lookup, Meaning::Literal)
-    })?;
+    let text = with_line_feeds(&text_file::decode(bytes)).replace('\r', "\n");
+    let values = parse_lines(&text, lookup, Meaning::Literal)?;
     Ok(values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
@@ -83,17 +65,17 @@ fn parse_lines(
         line += text[line_start..start].matches('\n').count() as u32;
         line_start = start;
         let with_line_number = |problem: String| format!("line {line}: {problem}");
+        let check = |value: &str| {
+            text_file::check_value(value).map_err(|problem| with_line_number(problem.to_owned()))
+        };
         let (current_line, next_lines) = rest.split_once('\n').unwrap_or((rest, ""));
         let content = current_line.trim();
         if content.is_empty() || content.starts_with('#') {
             rest = next_lines;
             continue;
         }
-        // Docker Compose also accepts `NAME: value`.
-        let (name, raw) = match current_line.split_once(['=', ':']) {
-            Some((name, after)) => (without_export(name), Some(after.trim_start())),
-            None => (without_export(current_line), None),
-        };
+        let (name, raw) = name_and_value(current_line);
+        check(name)?;
         if name.is_empty() || name.contains(char::is_whitespace) {
             // The value stays out of the message, because it can be a password.
             return Err(with_line_number(format!("{name:?} is not a name: write NAME=value")));
@@ -106,6 +88,7 @@ fn parse_lines(
             continue;
         };
         let Meaning::Expanded { earlier_files, report_loss } = meaning else {
+            check(literal(raw))?;
             variables.insert(name.to_owned(), Some(literal(raw).to_owned()));
             rest = next_lines;
             continue;
@@ -123,6 +106,7 @@ fn parse_lines(
             rest = next_lines;
             without_comment(raw).to_owned()
         };
+        check(&unquoted)?;
         // As in a shell, single quotes prevent interpolation, and an unset variable is just empty.
         let value = if quote == Some('\'') {
             unquoted
@@ -141,6 +125,14 @@ fn parse_lines(
         variables.insert(name.to_owned(), Some(value));
     }
     Ok(variables)
+}
+
+/// Splits a line at its `=`, if it has one. Docker Compose also accepts `NAME: value`.
+fn name_and_value(line: &str) -> (&str, Option<&str>) {
+    match line.split_once(['=', ':']) {
+        Some((name, after)) => (without_export(name), Some(after.trim_start())),
+        None => (without_export(line), None),
+    }
 }
 
 fn without_comment(raw: &str) -> &str {

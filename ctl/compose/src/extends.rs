@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use types::stack::Rules;
+use yaml::{Map, Node, Value};
 
 use crate::context::{Context, Variables};
 use crate::fields::Item;
 use crate::files;
 use crate::merge::merge;
-use crate::node::{Map, Node, Value};
 
 /// Services can extend each other in a chain of this length.
 const CHAIN_MAX: usize = 32;

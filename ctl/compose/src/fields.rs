@@ -10,9 +10,9 @@ use std::str::FromStr;
 use types::Text;
 use types::service::labels;
 use types::text::Value as TextValue;
+use yaml::{Map, Node, Value};
 
 use crate::context::Context;
-use crate::node::{Map, Node, Value};
 use crate::problem::Origin;
 
 /// Longer values are truncated in messages.

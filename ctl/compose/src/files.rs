@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use yaml::{Map, Node, SourceFile, Tag, Value};
+
 use crate::context::{Context, Variables, normalize};
 use crate::dotenv::Values;
 use crate::extends::Extends;
 use crate::fields::Item;
 use crate::interpolate::interpolate;
 use crate::merge::merge;
-use crate::node::{Map, Node, Tag, Value};
-use crate::problem::{NO_KEY_PATH, SourceFile};
+use crate::problem::{NO_KEY_PATH, Position};
 use crate::scalar;
 use crate::source::Input;
-use crate::{content_files, stack_settings, user_path, yaml};
+use crate::{content_files, stack_settings, user_path};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -180,8 +181,10 @@ pub(crate) fn parse(
             }
         };
         let file = Arc::new(SourceFile { name, directory: directory.clone() });
-        let Some(mut documents) = yaml::documents(&text, &file, &context.budget, &context.problems)
-        else {
+        let report = |position: &Position, message: &str| {
+            context.problems.error(position, NO_KEY_PATH, message);
+        };
+        let Some(mut documents) = yaml::documents(&text, &file, &context.budget, &report) else {
             are_all_valid = false;
             continue;
         };

@@ -2,7 +2,7 @@
 //!
 //! The crate has no I/O: a [`Source`] gives it files and variables. A file passes these steps:
 //!
-//! 1. `yaml` parses it to a tree of values with positions, and limits its size and depth.
+//! 1. The crate `yaml` parses it to a tree of values with positions, of limited size and depth.
 //! 2. `files` replaces variables, adds included and extended files, and merges all of them.
 //! 3. `loading` reads the typed values: `container` those of any container, `local` those that only
 //!    apply without a swarm. `fields` reports values of the wrong type, and unknown keys.
@@ -35,7 +35,6 @@ mod local;
 mod merge;
 mod mounts;
 mod names;
-mod node;
 mod objects;
 mod order;
 mod origin;
@@ -56,7 +55,6 @@ mod stack_settings;
 mod unsupported;
 mod used_files;
 mod user_path;
-mod yaml;
 
 pub use build::Build;
 pub use containers::{

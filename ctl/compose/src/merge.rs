@@ -13,9 +13,9 @@
 
 use indexmap::map::Entry;
 use types::stack::Rules;
+use yaml::{Map, Node, Tag, Value};
 
 use crate::fields::split_pair;
-use crate::node::{Map, Node, Tag, Value};
 use crate::{mounts, ports};
 
 /// Merges the `later` value into the `earlier` one. `path` has the keys that lead to both.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use types::container_spec::{BindRecursive, Mount, MountKind, Propagation, Relabel};
+use yaml::Node;
 
 use crate::fields::{Fields, Item};
-use crate::node::Node;
 use crate::user_path;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.

@@ -1,6 +1,7 @@
 //! Finds the position in the compose files to which an error refers, such as one from the managers.
 
-use crate::node::{Node, Value};
+use yaml::{Node, Value};
+
 use crate::objects;
 use crate::problem::Origin;
 use crate::project::Project;

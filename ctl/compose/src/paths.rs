@@ -15,6 +15,7 @@ use types::container_spec::{Mount, MountKind};
 use types::secret::SECRETS_DIR;
 use types::stack::volumes::{ProjectPath, files_volume, member_volume};
 
+use crate::attachments::CONFIGS_DIR;
 use crate::context::Context;
 use crate::project::Project;
 use crate::user_path::{MountedPath, relative};
@@ -56,7 +57,7 @@ pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
         let local = layout.local(path);
         let containing = local.ancestors().filter_map(|outer| by_local.get_key_value(outer));
         let (outer_local, &outer) = containing.last().expect("a path is among its ancestors");
-        let (volume, mut parts) = layout.place(outer);
+        let Place { volume, mut parts } = layout.place(outer);
         parts.extend(relative(outer_local, &local).parts);
         // The managers refuse a new parent by its name, which does not show that `..` contains `.`.
         if outer.base != path.base
@@ -73,11 +74,17 @@ pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
             local,
             path: path.clone(),
             volume,
-            subpath: parts.join("/"),
+            inner_path: (!parts.is_empty()).then(|| parts.join("/")),
             services: services.clone(),
         });
     }
     members::copy_settings(context, project);
+}
+
+/// A volume, and the components of a path in it.
+struct Place {
+    volume: String,
+    parts: Vec<String>,
 }
 
 /// Where the paths of a stack are, on the user's machine and in volumes.
@@ -121,10 +128,11 @@ impl<'a> Layout<'a> {
         )
     }
 
-    /// The volume of an outermost path, and the parts of its subpath.
-    fn place(&self, path: &ProjectPath) -> (String, Vec<String>) {
+    /// Where an outermost path is kept.
+    fn place(&self, path: &ProjectPath) -> Place {
         if let Some(outer) = self.existing_directory(path).filter(|outer| outer != path) {
-            return (outer.volume(self.stack), path.parts[outer.parts.len()..].to_vec());
+            let parts = path.parts[outer.parts.len()..].to_vec();
+            return Place { volume: outer.volume(self.stack), parts };
         }
         let is_file = match self.context.source.is_file(&self.local(path)) {
             Ok(is_file) => is_file,
@@ -133,9 +141,9 @@ impl<'a> Layout<'a> {
             Err(_) => self.deployed_files.contains(path.file_subpath().as_str()),
         };
         if is_file {
-            (files_volume(self.stack), vec![path.file_subpath()])
+            Place { volume: files_volume(self.stack), parts: vec![path.file_subpath()] }
         } else {
-            (path.volume(self.stack), vec![])
+            Place { volume: path.volume(self.stack), parts: vec![] }
         }
     }
 }
@@ -164,7 +172,7 @@ fn mount_content_files(project: &mut Project) {
         let mounts = &mut Arc::make_mut(&mut service.spec.task).container.mounts;
         for (usages, objects, directory) in [
             (&mut service.secrets, &project.secrets, SECRETS_DIR),
-            (&mut service.configs, &project.configs, ""),
+            (&mut service.configs, &project.configs, CONFIGS_DIR),
         ] {
             usages.retain(|usage| {
                 let object = objects.iter().find(|object| object.key == usage.source);

@@ -3,9 +3,9 @@
 use types::local::PortRange;
 use types::network::{PublishMode, PublishedPort};
 use types::stack::Rules;
+use yaml::{Node, Value};
 
 use crate::fields::{Fields, Item};
-use crate::node::{Node, Value};
 
 pub(crate) fn of_stack(fields: &mut Fields) -> Vec<PublishedPort> {
     entries(fields, PublishMode::Ingress).concat()

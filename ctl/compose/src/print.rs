@@ -1,6 +1,7 @@
 //! Prints the merged files as one YAML document.
 
-use crate::node::{Node, Value};
+use yaml::{Node, Value};
+
 use crate::project::Project;
 
 /// Keys at and below which all values are texts, even if they look like numbers or booleans.

@@ -2,55 +2,14 @@
 
 use std::cell::RefCell;
 use std::fmt::{self, Display};
-use std::path::PathBuf;
-use std::sync::Arc;
+
+pub use yaml::Position;
 
 /// Maximum number of problems in a report. More would only hide the first ones.
 const PROBLEMS_MAX: usize = 1000;
 
 /// The [`Problem::path`] of a problem that is not about a key.
 pub(crate) const NO_KEY_PATH: &str = "";
-
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SourceFile {
-    /// Name as given by the user.
-    pub(crate) name: String,
-    /// Directory at which relative paths in the file start.
-    pub(crate) directory: PathBuf,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
-    pub(crate) file: Arc<SourceFile>,
-    /// From 1; 0 for the whole file.
-    pub(crate) line: u32,
-    /// From 1.
-    pub(crate) column: u32,
-}
-
-impl Position {
-    pub(crate) fn whole_file(name: &str) -> Self {
-        let file = SourceFile { name: name.to_owned(), directory: PathBuf::new() };
-        Self { file: Arc::new(file), line: 0, column: 0 }
-    }
-
-    pub fn file(&self) -> &str {
-        &self.file.name
-    }
-
-    pub fn line(&self) -> u32 {
-        self.line
-    }
-}
-
-impl Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.line {
-            0 => f.write_str(&self.file.name),
-            line => write!(f, "{}:{line}:{}", self.file.name, self.column),
-        }
-    }
-}
 
 /// The position of a value in the files, and the keys that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use types::SecretBytes;
 use types::stack::Rules;
+use yaml::Node;
 
 use crate::attachments::ContentUse;
 use crate::build::Build;
-use crate::node::Node;
 use crate::objects::{Content, Network, Object, Volume};
 use crate::problem::Problem;
 use crate::service::Service;

@@ -172,7 +172,7 @@ impl Project {
                 mount.source.clone_from(&path.volume);
                 // A volume needs no SELinux label, because all containers can access it.
                 mount.bind = BindOptions::default();
-                mount.volume.subpath.clone_from(&path.subpath);
+                path.subpath().clone_into(&mut mount.volume.subpath);
                 mount.volume.no_copy = true;
                 mount.volume.labels = self.with_stack_label(&mount.volume.labels);
             }

@@ -18,10 +18,10 @@ use types::route::Route;
 use types::service::labels::{self, BACKUP, BACKUP_IF_UNNAMED};
 use types::task::RestartCondition;
 use types::volume_layout::is_data_path;
+use yaml::Node;
 
 use crate::context::Context;
 use crate::fields::{Fields, Item, closest_key};
-use crate::node::Node;
 use crate::problem::Origin;
 use crate::project::Project;
 use crate::service::Service;

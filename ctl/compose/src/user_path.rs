@@ -15,12 +15,19 @@ pub struct MountedPath {
     pub local: PathBuf,
     pub path: ProjectPath,
     pub volume: String,
-    /// Its path in the volume; empty for the whole volume, as in a mount.
-    pub subpath: String,
+    /// Its path in the volume, unless it is the whole volume.
+    pub inner_path: Option<String>,
     /// The names in the swarm of the services that mount it.
     pub services: BTreeSet<String>,
     /// Whether it is outside the directory of the project. Links are not resolved.
     pub is_outside: bool,
+}
+
+impl MountedPath {
+    /// Its path in the volume as a mount names it, where the root is an empty text.
+    pub fn subpath(&self) -> &str {
+        self.inner_path.as_deref().unwrap_or_default()
+    }
 }
 
 /// Writes a path of the user's machine as a [`ProjectPath`].

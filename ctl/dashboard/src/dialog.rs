@@ -83,7 +83,6 @@ pub(crate) fn form(
 
 fn render_plan(plan: &ChangePlan) -> Markup {
     let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
-    let risks: Vec<_> = plan.risks.iter().map(ToString::to_string).collect();
     let shown_tasks = plan.tasks.iter().take(SHOWN_TASKS_MAX);
     let task_table = table(&["Task", "Effect", "Node"], shown_tasks, |task| {
         let effect = match task.effect {
@@ -97,8 +96,10 @@ fn render_plan(plan: &ChangePlan) -> Markup {
     html! {
         (differences(&plan.objects, Variables::Shown))
         @if let Some(target) = &plan.target { p { (target) } }
-        @for warning in &plan.warnings {
-            p { @if risks.contains(warning) { (badge(Tone::Warning, "risk")) " " } (prose(warning)) }
+        @for warning in &plan.warnings { p { (prose(warning)) } }
+        @for objection in &plan.objections { p { (prose(&objection.reason)) } }
+        @for risk in &plan.risks {
+            p { (badge(Tone::Warning, "risk")) " " (prose(&risk.to_string())) }
         }
         @if let Some(task_table) = task_table {
             p {

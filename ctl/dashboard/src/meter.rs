@@ -71,7 +71,6 @@ struct Measurement {
     /// By the name of the container. `None` until the second measurement.
     rates: Option<Vec<(String, Load)>>,
     requests: Requests,
-    /// Also `None` for a node of an earlier release.
     machine: Option<MachineUsage>,
 }
 

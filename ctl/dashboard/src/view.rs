@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashSet};
 
 use proto::control::list_deployments_request::Of;
 use report::{ServiceView, Snapshot};
-use types::feature_level::{USAGE_HISTORY_LEVEL, supports};
 use types::{Labels, NodeId, Task, Timestamp};
 
 use crate::address::{Page, Tab};
@@ -120,7 +119,7 @@ impl<'a> View<'a> {
         };
         let records = |id: &Option<NodeId>| {
             let node = id.and_then(|id| self.swarm.nodes.get(&id));
-            node.is_some_and(|view| view.is_ready() && supports(&view.node, USAGE_HISTORY_LEVEL))
+            node.is_some_and(|view| view.is_ready())
         };
         candidates.into_iter().filter(records).take(NODES_MAX).collect()
     }

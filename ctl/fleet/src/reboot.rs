@@ -1,7 +1,7 @@
 //! `swarmctl node reboot`: drains and reboots one node after the other.
 //!
 //! While a node is drained, it has a [`PendingReboot`], so that a repeated command continues. The
-//! leader takes the last step, and this command repeats it for older leaders and nodes:
+//! leader takes the last step, so that it also happens without this command, which only repeats it:
 //!
 //! ```text
 //! label and drain   wait for the tasks   reboot   new boot ID   restore, and remove the label
@@ -88,12 +88,11 @@ impl Reboot {
         let connection = swarm.connection().await?;
         for NodeView { node, .. } in &selected {
             let plan = node_spec::plan(&connection, node.id.as_str(), drain).await?;
-            let is_awaited = |warning: &String| {
-                let mut awaited =
-                    plan.objections.iter().filter(|found| found.kind != ObjectionKind::NoNode);
-                !self.objections.stop_anyway && awaited.any(|found| found.reason == *warning)
-            };
-            for warning in plan.warnings.iter().filter(|warning| !is_awaited(warning)) {
+            let ignored = plan.objections.iter().filter(|objection| {
+                self.objections.stop_anyway || objection.kind == ObjectionKind::NoNode
+            });
+            let reasons = ignored.map(|objection| objection.reason.clone());
+            for warning in reasons.chain(plan.warnings_and_risks()) {
                 output::note(format_args!("warning: while {} reboots: {warning}", node.hostname()));
             }
         }

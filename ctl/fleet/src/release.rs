@@ -22,8 +22,8 @@ use proto::maintenance::Installation;
 use signature::PublicKey;
 use tokio::process::Command;
 use tokio::sync::Mutex;
+use types::feature_level::release_number;
 
-use self::order::release_number;
 pub use self::order::set_history;
 
 /// The site of this program's own release and its key, which `cargo xtask release` sets.
@@ -381,8 +381,7 @@ fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Error> {
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {
-    let decoded = types::text_file::decode(&read(path, TEXT_BYTES_MAX)?);
-    decoded.map_err(|problem| Error::Failed(format!("{}: {problem}", path.display())))
+    types::text_file::read(&read(path, TEXT_BYTES_MAX)?[..]).map_err(at(path))
 }
 
 fn digest_of(path: &Path) -> Result<Digest, Error> {

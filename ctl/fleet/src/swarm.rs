@@ -15,7 +15,6 @@ use proto::convert::NodeView;
 use proto::maintenance::{ClaimRequest, GetStatusRequest, GetStatusResponse};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
-use types::feature_level::{MAINTENANCE_LEVEL, supports};
 use types::node::NodeState;
 use types::{ClusterSpec, NodeId};
 
@@ -53,6 +52,8 @@ pub struct Swarm {
     client_id: String,
     pub cluster_id: String,
     pub spec: ClusterSpec,
+    /// The feature level of the swarm when this client connected.
+    pub(crate) level: u32,
 }
 
 impl Swarm {
@@ -78,6 +79,7 @@ impl Swarm {
             connection: RefCell::new(Some(connection)),
             client_id: format!("{:x}{:x}", failure::random(), failure::random()),
             cluster_id: cluster.id,
+            level: cluster.level,
             spec: cluster.spec.unwrap_or_default().try_into()?,
         })
     }
@@ -158,11 +160,6 @@ impl Swarm {
         if node.status.state == NodeState::Down || node.description.is_none() {
             return Ok(Err("it is down"));
         }
-        if !supports(node, MAINTENANCE_LEVEL) {
-            return Ok(Err(
-                "its version lacks this command: upgrade it once with `swarmctl node add ssh://HOST`",
-            ));
-        }
         let request = GetStatusRequest { with_installation: true };
         let status = self
             .persist(async |connection| {
@@ -192,7 +189,7 @@ impl Swarm {
         let managers = nodes
             .iter()
             .map(|view| &view.node)
-            .filter(|node| node.manager_status.is_some() && supports(node, MAINTENANCE_LEVEL));
+            .filter(|node| node.manager_status.is_some() && node.description.is_some());
         let mut ids: Vec<NodeId> = managers.map(|node| node.id).collect();
         // Of two clients that start together, the second fails at the first manager.
         ids.sort_unstable();

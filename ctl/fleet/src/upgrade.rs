@@ -182,10 +182,9 @@ impl NodeUpgrade<'_> {
         let package = release.package(&self.target.variant).await?;
         options.sha256 = package.digest.hex();
         if self.is_file_kept {
-            // Without the file, an older node finds that the checksum is wrong.
             match client.install(tokio_stream::once(options.clone())).await {
-                Err(status)
-                    if matches!(status.code(), Code::NotFound | Code::FailedPrecondition) => {}
+                // The manager has not kept the file.
+                Err(status) if status.code() == Code::NotFound => {}
                 result => return Ok(result.map(drop)?),
             }
         }

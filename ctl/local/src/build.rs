@@ -23,7 +23,6 @@ mod credentials;
 pub mod deployment;
 mod exports;
 mod flags;
-mod guess;
 mod inputs;
 mod node;
 mod options;
@@ -49,7 +48,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use agents::SshAgents;
 use answers::{Answers, Selection};
-use context::{BuildFiles, Source};
+use context::BuildFiles;
 use exports::Exports;
 pub use flags::Build;
 use progress::{Progress, ProgressMode};
@@ -92,39 +91,28 @@ impl Build {
                 private.add(path, Private::Secret(secret.id.clone()));
             }
         }
-        let start = self.start_message(files);
-        // A wrong guess needs a second attempt, but an archive may come from a pipe.
-        let can_repeat = !matches!(files.source, Source::Archive(_));
-        let guess = guess::read_paths(&start).filter(|_| can_repeat);
-        let mut selection = Selection { guess, private, ..Selection::default() };
-        loop {
-            let outcome =
-                Box::pin(self.attempt(connection, files, start.clone(), &selection)).await;
-            for warning in selection.warnings.take() {
-                output::note(format_args!("warning: {warning}"));
-            }
-            match outcome? {
-                Some(built) => return Ok(Outcome { built, sent: selection.sent.take() }),
-                None => selection.guess = None,
-            }
+        let selection = Selection { private, ..Selection::default() };
+        let built = Box::pin(self.converse(connection, files, &selection)).await;
+        for warning in selection.warnings.take() {
+            output::note(format_args!("warning: {warning}"));
         }
+        Ok(Outcome { built: built?, sent: selection.sent.take() })
     }
 
-    /// Runs the build. Returns `None` if it needs more files than `selection` has guessed.
-    async fn attempt(
+    /// Starts the build, and handles the messages of its node until it ends.
+    async fn converse(
         &self,
         connection: &Connection,
         files: &BuildFiles,
-        start: wire::Start,
         selection: &Selection,
-    ) -> Result<Option<wire::Built>, Error> {
+    ) -> Result<wire::Built, Error> {
         let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
         let (requests, request_receiver) = mpsc::channel(QUEUE_MAX);
         let mut ssh_agents = SshAgents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
         let builds = connection.builds(node.as_deref())?;
         // This cannot block: the queue is empty, because SSH agents only respond to the node.
-        send(&requests, Request::Start(start)).await;
+        send(&requests, Request::Start(self.start_message(files))).await;
         let mut responses = builds.build(ReceiverStream::new(request_receiver)).await?;
         let mode = if self.quiet { ProgressMode::Quiet } else { self.progress };
         let mut progress = Progress::new(mode, files, self.check);
@@ -133,7 +121,6 @@ impl Build {
             Box::pin(Answers::new(requests, connection, files, self, selection)?.run(receiver));
         let mut redraws = tokio::time::interval(REDRAW_INTERVAL);
         let mut shell_session: Option<LocalBoxFuture<Result<(), Error>>> = None;
-        let mut has_guessed = false;
         let built = loop {
             let response = tokio::select! {
                 response = responses.message() => response?,
@@ -152,24 +139,17 @@ impl Build {
             let ended_early = || Error::Failed("the daemon has ended the build".to_owned());
             match response.ok_or_else(ended_early)?.response {
                 Some(Response::Built(built)) => break built,
-                Some(Response::Failure(failure)) if has_guessed && guess::was_wrong(&failure) => {
-                    progress.erase_running_steps();
-                    return Ok(None);
-                }
                 Some(Response::Failure(failure)) => {
                     // Wait for the last output of a shell. The build's failure replaces its result.
                     drop(OptionFuture::from(shell_session).await);
                     return Err(progress.show_failure(&failure));
                 }
                 Some(
-                    question @ (Response::List(_)
-                    | Response::ListPaths(_)
+                    question @ (Response::ListPaths(_)
                     | Response::Read(_)
                     | Response::Secret(_)
                     | Response::FindStep(_)),
                 ) => {
-                    has_guessed |=
-                        selection.guess.is_some() && matches!(question, Response::List(_));
                     // The queue has room, because the node waits for each answer.
                     drop(questions.try_send(question));
                 }
@@ -188,7 +168,7 @@ impl Build {
             }
         };
         progress.finish()?;
-        Ok(Some(built))
+        Ok(built)
     }
 }
 

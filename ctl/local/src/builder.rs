@@ -11,7 +11,7 @@ use ctl_client::flags::prune::{PruneFlags, help as filter_help, print_reclaimed}
 use ctl_client::output;
 use ctl_client::output::format::{Column, Format, print_rows, row, shown};
 use ctl_client::version::{self, RELEASE};
-use proto::builds::{GetUsageRequest, PruneRequest};
+use proto::builds::PruneRequest;
 use types::Timestamp;
 
 use crate::build::Build;
@@ -113,16 +113,6 @@ impl Prune {
             return Ok(());
         }
         let cache = self.node.connect(host).await?.build_cache()?;
-        // A daemon without `keeps_parts` ignores the limits, and would remove the whole cache.
-        let has_limits = request != PruneRequest::default();
-        if has_limits {
-            let usage = cache.get_usage(GetUsageRequest {}).await?;
-            if !usage.keeps_parts {
-                let problem = "this daemon can only remove the whole cache: upgrade it, or omit \
-                               --filter and --keep-storage";
-                return Err(Error::Failed(problem.to_owned()));
-            }
-        }
         let pruned = cache.prune(request).await?;
         print_reclaimed(pruned.reclaimed_bytes)
     }

@@ -53,7 +53,7 @@ impl Logs {
             return Ok(());
         }
         let request = ListRequest { all: true, ..ListRequest::default() };
-        // An older daemon fails here, as it has no local containers. No error may prevent the logs.
+        // This check is only a precaution, so its failure must not prevent the logs.
         let Ok(list) = connection.local_containers()?.list(request).await else { return Ok(()) };
         let has_same_name = |container: &&Container| {
             !container.is_task && self.logs.keys().contains(&container.name)

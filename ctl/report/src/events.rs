@@ -1,6 +1,7 @@
 //! One sentence for each kind of event, and for each entry of the audit log.
 
 use types::id::short_id;
+use types::task::TaskCause;
 use types::{Event, EventKind};
 
 use crate::changes::{abbreviated, image_change, key, snake_case};
@@ -137,7 +138,7 @@ fn of_task(event: &Event, task: &str) -> (Weight, String) {
         "failed" => {
             // As in Docker, an event only has texts.
             let error = event.attribute("error");
-            (Weight::Failure, format!("{name} {}", ending(proto::legacy::task_cause(error), error)))
+            (Weight::Failure, format!("{name} {}", ending(TaskCause::of_error(error), error)))
         }
         "rejected" => failure(format!("{name} could not start"), event),
         "complete" => (Weight::Notable, format!("{name} completed")),

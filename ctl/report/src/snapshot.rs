@@ -35,7 +35,7 @@ pub struct Snapshot {
     pub route_ports: [u16; 2],
     /// The last scheduled backup of each slot, and of the swarm itself.
     pub backups: Vec<types::backup::BackupView>,
-    /// `None` if the managers are too old to list them.
+    /// `None` for a deployer, which may not list them.
     pub volumes: Option<Vec<types::volume_view::VolumeView>>,
     pub findings: Findings,
     /// The tasks that wait to replace a failed one. [`Self::prepare`] finds them.

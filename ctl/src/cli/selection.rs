@@ -23,8 +23,7 @@ impl Selection {
         if let Some(context) = &self.context {
             return Ok(Target::Context(context.clone()));
         }
-        // Earlier releases used `SWARMCTL_HOST`.
-        if let Some(host) = variable("SWARM_HOST").or_else(|| variable("SWARMCTL_HOST")) {
+        if let Some(host) = variable("SWARM_HOST") {
             return Ok(Target::Host(host));
         }
         if let Some(context) = variable("SWARM_CONTEXT") {

@@ -170,10 +170,6 @@ async fn download(
     let mut parts = daemon.backup(BackupRequest { with_images }).await?;
     let first = parts.message().await?.and_then(|response| response.part);
     let Some(Part::Header(header)) = first else { return Err(file::incomplete()) };
-    if with_images && header.images.is_none() {
-        let problem = "this daemon cannot back up images: upgrade it, or omit --images";
-        return Err(Error::Failed(problem.to_owned()));
-    }
     let mut state = Zeroizing::new(Vec::new());
     while (state.len() as u64) < header.size_bytes
         && let Some(Part::Data(data)) = parts.message().await?.and_then(|response| response.part)

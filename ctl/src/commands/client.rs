@@ -126,11 +126,7 @@ struct KeyFlags {
 impl Create {
     /// The stacks and grants, if the role has any.
     fn confinement(&self) -> Result<Option<Confinement>, Error> {
-        let confinement = Confinement {
-            stacks: self.stacks.clone(),
-            grants: self.grants.clone(),
-            ..Confinement::default()
-        };
+        let confinement = Confinement { stacks: self.stacks.clone(), grants: self.grants.clone() };
         let problem = match self.role {
             RoleFlag::Deployer if self.key.docker_certs.is_some() => NO_DOCKER_API.to_owned(),
             RoleFlag::Deployer => {
@@ -233,13 +229,7 @@ impl Update {
             added_grants: self.added,
             removed_grants: self.removed,
         };
-        let response = match host.connect().await?.control().update_client(request).await {
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                let problem = "the manager is too old to change grants: run `swarmctl upgrade`, or remove the client and create it again";
-                return Err(Error::Failed(problem.to_owned()));
-            }
-            result => result?,
-        };
+        let response = host.connect().await?.control().update_client(request).await?;
         for warning in &response.warnings {
             output::note(format!("warning: {warning}"));
         }
@@ -374,7 +364,7 @@ impl Ls {
                 "expired".to_owned()
             };
             let created = human::ago(now, client.created_at);
-            let Confinement { stacks, grants, .. } = client.confinement.unwrap_or_default();
+            let Confinement { stacks, grants } = client.confinement.unwrap_or_default();
             let role = client.role.to_string();
             let values =
                 [view.id, client.name, role, created, expires, stacks.join(","), grants.join(",")];

@@ -366,9 +366,7 @@ pub(crate) struct Import {
 impl Import {
     fn run(self, store: &ContextStore) -> Result<(), Error> {
         let text_or_error = if self.file == Path::new("-") {
-            let mut text = String::new();
-            let mut input = std::io::stdin().take(LEN_MAX);
-            input.read_to_string(&mut text).map(|_| text)
+            types::text_file::read(std::io::stdin().take(LEN_MAX))
         } else {
             read_bounded(&self.file)
         };

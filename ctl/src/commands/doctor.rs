@@ -142,7 +142,7 @@ async fn check_machine(state_dir: String, ports: Ports) -> Vec<Finding> {
         }
         findings
     };
-    tokio::task::spawn_blocking(check).await.expect("the checks do not panic")
+    background::blocking(check).await
 }
 
 fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {

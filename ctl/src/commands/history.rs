@@ -13,7 +13,6 @@ use ctl_client::output::{self, change_plan, human};
 use proto::control::ListDeploymentsRequest;
 use proto::control::list_deployments_request::Of;
 use proto::events::WatchRequest;
-use tonic::Code;
 use types::Timestamp;
 use types::deployment::{DeploymentView, Outcome};
 
@@ -97,23 +96,13 @@ impl HistoryFlags {
     }
 }
 
-/// The last deployments, oldest first. Fails on a daemon without histories, which also protects
-/// rollbacks: such a daemon would ignore the requested deployment number.
+/// The last deployments, oldest first.
 pub(crate) async fn deployments(
     connection: &Connection,
     subject: Of,
 ) -> Result<Vec<DeploymentView>, Error> {
     let request = ListDeploymentsRequest { of: Some(subject) };
-    let response = match connection.control().list_deployments(request).await {
-        // Every role may read histories, but an older daemon denies RPCs that it does not know.
-        Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
-            return Err(Error::Failed(format!(
-                "the daemon provides no history ({}): check that it has the version of swarmctl",
-                status.message()
-            )));
-        }
-        response => response?,
-    };
+    let response = connection.control().list_deployments(request).await?;
     Ok(response.deployments.into_iter().map(DeploymentView::try_from).collect::<Result<_, _>>()?)
 }
 

@@ -11,10 +11,7 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{Format, hidden, print_list, row, shown};
 use findings::routes::{addresses, certificate, of_proxies};
-use proto::control::{
-    ListFailingRoutesRequest, ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest,
-};
-use tonic::{Code, Status};
+use proto::control::{ListFailingRoutesRequest, ListRoutesRequest, RetryCertificateRequest};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 
@@ -119,29 +116,21 @@ impl Ls {
 }
 
 pub(crate) async fn list(connection: &Connection) -> Result<RouteList, Error> {
-    routes_or_empty(connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await)
+    let request = ListRoutesRequest { checks_dns: false };
+    Ok(connection.control().list_routes(request).await?.try_into()?)
 }
 
 /// Like [`list`], but the manager also checks the DNS records of the hosts.
 pub(crate) async fn list_with_dns(connection: &Connection) -> Result<RouteList, Error> {
-    routes_or_empty(connection.control().list_routes(ListRoutesRequest { checks_dns: true }).await)
+    let request = ListRoutesRequest { checks_dns: true };
+    Ok(connection.control().list_routes(request).await?.try_into()?)
 }
 
-/// The routes whose visitors get errors. There are none if the managers are too old to tell, or have
-/// no leader, of which other requests warn.
+/// The routes whose visitors get errors. There are none if the managers have no leader, of which
+/// other requests warn.
 pub(crate) async fn failing(connection: &Connection) -> Vec<types::route::FailingRoute> {
     let response = connection.control().list_failing_routes(ListFailingRoutesRequest {}).await;
     response.ok().and_then(|list| list.into_routes().ok()).unwrap_or_default()
-}
-
-/// Managers from before routes existed deny the RPC as unknown, which means that there are none.
-fn routes_or_empty(response: Result<ListRoutesResponse, Status>) -> Result<RouteList, Error> {
-    match response {
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Ok(RouteList::default())
-        }
-        listed => Ok(listed?.try_into()?),
-    }
 }
 
 /// Prints the states of the routes. The deployment has succeeded, so errors are ignored.

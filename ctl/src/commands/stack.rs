@@ -3,11 +3,14 @@
 mod addresses;
 mod application;
 mod builds;
+mod checkout;
 mod commit;
 mod config;
 mod data;
 mod deploy;
 mod deployment;
+mod draft;
+mod ending;
 mod failure;
 mod files;
 mod history;
@@ -21,7 +24,6 @@ mod predecessors;
 mod progress;
 mod promote;
 mod ps;
-mod read_ahead;
 mod report;
 mod request;
 mod rm;
@@ -34,13 +36,11 @@ mod transfer;
 
 pub(crate) use application::{DeployApplication, RollBackApplication};
 use clap::Subcommand;
-use compose::Object;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 pub(crate) use data::DataReturn;
 use proto::control::{Filter, ListServicesRequest};
 use proto::convert::ServiceView;
-use types::change_plan::ObjectPlan;
 use types::missing::{Missing, NameKind};
 use types::stack::STACK_LABEL;
 
@@ -90,14 +90,6 @@ impl Command {
     }
 }
 
-/// Runs slow work on another thread. This one must answer the pings of a remote manager, which
-/// otherwise closes the connection after six seconds.
-async fn off_thread<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::Failed(error.to_string()))
-}
-
 pub(crate) async fn all_services(
     connection: &Connection,
     stack: &str,
@@ -125,9 +117,4 @@ async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>
     } else {
         Ok(ids)
     }
-}
-
-/// Whether an object of a plan, whose kind the managers name as a text, is a service.
-fn is_service(object: &ObjectPlan) -> bool {
-    Object::named(&object.kind) == Some(Object::Service)
 }

@@ -11,7 +11,7 @@ use crate::{FAILURE, USAGE_ERROR, fails, ok, stderr_of, stdout_of, swarmctl_with
 /// A command that only finds a daemon through the contexts in this home directory, or its flags.
 pub(crate) fn command_with_home(home: &Path) -> Command {
     let mut command = swarmctl_with_timeout();
-    command.env_remove("SWARM_HOST").env_remove("SWARMCTL_HOST").env_remove("SWARM_CONTEXT");
+    command.env_remove("SWARM_HOST").env_remove("SWARM_CONTEXT");
     command.env("HOME", home).current_dir(home);
     command
 }

@@ -72,7 +72,7 @@ fn list_of_one_node_names_the_command_for_the_swarm_only_on_a_terminal() {
         let program = env!("CARGO_BIN_EXE_swarmctl");
         let command = format!("timeout {TIMEOUT_SECONDS} {program} {line}");
         let mut script = Command::new("script");
-        script.args(["-qec", &command, "/dev/null"]).env("SWARMCTL_HOST", daemon.host());
+        script.args(["-qec", &command, "/dev/null"]).env("SWARM_HOST", daemon.host());
         let output = script.stdin(Stdio::null()).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
         stdout_of(&output)

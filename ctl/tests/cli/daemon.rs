@@ -102,6 +102,7 @@ impl Daemon {
             .add_routes(ControlService::routes(api))
             .add_service(DaemonServer::new(recorder.clone()))
             .add_service(LocalContainersServer::new(recorder.clone()))
+            .add_service(containers::NoTasks)
             .add_service(ImagesServer::new(recorder));
         let access = transport::unix::Access::of_this_process(allowed_gid);
         let incoming = transport::unix::incoming(listener, access, CancellationToken::new());

@@ -33,7 +33,7 @@ fn run(daemon: &Daemon, line: &str) -> Output {
 
 fn command(daemon: &Daemon, line: &str) -> Command {
     let mut command = swarmctl_with_timeout();
-    command.env("SWARMCTL_HOST", daemon.host()).args(line.split_whitespace());
+    command.env("SWARM_HOST", daemon.host()).args(line.split_whitespace());
     command
 }
 

@@ -79,7 +79,7 @@ fn logs_on_a_terminal_have_colors_but_no_other_control_sequences() {
         let command = format!("timeout {TIMEOUT_SECONDS} {program} service logs {flags} web");
         Command::new("script")
             .args(["-qec", &command, "/dev/null"])
-            .env("SWARMCTL_HOST", daemon.host())
+            .env("SWARM_HOST", daemon.host())
             .stdin(Stdio::null())
             .output()
     };

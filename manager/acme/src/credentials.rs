@@ -11,11 +11,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use seal::{Plain, StoreKey};
 use store::State;
-use types::SecretBytes;
 use types::secret::ContentKey;
 use types::stack::STACK_LABEL;
+use types::{SecretBytes, text_file};
 
 use crate::Error;
 
@@ -52,7 +53,7 @@ impl Credentials {
         if content.len() > BYTES_MAX {
             return Err(Error::Invalid(format!("it can have at most {BYTES_MAX} bytes")));
         }
-        let decoded = Plain::new(types::text_file::decode(content).map_err(Error::Invalid)?.into());
+        let decoded = Plain::new(text_file::decode(content).into_owned().into());
         let text = str::from_utf8(&decoded).map_err(Error::invalid)?;
         if text.contains('\0') {
             return Err(Error::invalid("it is not text: save the file as UTF-8"));
@@ -68,6 +69,8 @@ impl Credentials {
             let (name, raw) = assignment(statement).ok_or_else(|| invalid("is not NAME=value"))?;
             let value = read_value(raw, &mut lines.by_ref().map(|(next, _)| next))
                 .ok_or_else(|| invalid("has a quote that is not closed"))?;
+            text_file::check_value(&String::from_utf8_lossy(value.bytes()))
+                .map_err(|problem| Error::Invalid(format!("line {number}: {problem}")))?;
             values.insert(name.to_owned(), value);
         }
         if values.values().all(SecretBytes::is_empty) {
@@ -154,15 +157,10 @@ fn read_value<'a>(
 
 /// A value as Go's `url.QueryEscape` writes it. Go's errors about a request contain its URL.
 fn in_url(value: &[u8]) -> Plain {
-    let mut escaped = Plain::default();
-    for &byte in value {
-        match byte {
-            b' ' => escaped.push(b'+'),
-            _ if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) => escaped.push(byte),
-            _ => escaped.extend_from_slice(format!("%{byte:02X}").as_bytes()),
-        }
-    }
-    escaped
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
+    let escaped = percent_encode(value, ESCAPED).flat_map(str::bytes);
+    Plain::new(escaped.map(|byte| if byte == b' ' { b'+' } else { byte }).collect())
 }
 
 #[cfg(test)]
@@ -198,6 +196,7 @@ mod tests {
             ("A=1\nB=\"hidden\nC=2", "line 2 has a quote that is not closed"),
             ("# hidden\n", "no line such as NAME=value"),
             ("A=hidden\0", "not text"),
+            ("# \u{fffd}\nA=hidden\u{fffd}", "line 2: it is not valid UTF-8"),
             (&"A=hidden\n".repeat(8000), "at most 65536 bytes"),
         ] {
             let error = Credentials::parse(text.as_bytes()).err().unwrap().to_string();

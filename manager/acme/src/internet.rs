@@ -7,12 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::HOST;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use tls_client::{PemFile, PemFileError, TrustedCertificates};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use types::certificate::{LegoCall, LegoOutcome};
 
@@ -64,7 +60,7 @@ impl Internet for HostInternet {
         let port = url.port_u16().unwrap_or(if is_http { 80 } else { 443 });
         let stream = background::dial_host(&host, port).await?;
         if is_http {
-            return exchange(Box::new(stream), request).await;
+            return http_once::send(Box::new(stream), request, RESPONSE_BYTES_MAX).await;
         }
         // Loading the certificates of the system reads files.
         let load_trusted = background::blocking(move || trust_anchors(root_pem.as_deref()));
@@ -75,7 +71,7 @@ impl Internet for HostInternet {
             .map_err(io::Error::other)?;
         let server_name = host.try_into().map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::new(config)).connect(server_name, stream).await?;
-        exchange(Box::new(stream), request).await
+        http_once::send(Box::new(stream), request, RESPONSE_BYTES_MAX).await
     }
 
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
@@ -92,29 +88,4 @@ pub(crate) fn trust_anchors(root_pem: Option<&str>) -> Result<TrustedCertificate
     let mut trusted = TrustedCertificates::default();
     PemFile::new("root", pem.as_bytes()).add_to(&mut trusted)?;
     Ok(trusted)
-}
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-/// Sends one HTTP/1 request over the stream. Host and port of its URL move to the `Host` header.
-async fn exchange(stream: Box<dyn Stream>, mut request: Request<Bytes>) -> HttpResult {
-    let url = std::mem::take(request.uri_mut());
-    *request.uri_mut() = url.path_and_query().cloned().map(Into::into).unwrap_or_default();
-    let host_and_port = url.authority().map_or("", |authority| authority.as_str());
-    let host_header = host_and_port.try_into().map_err(io::Error::other)?;
-    request.headers_mut().entry(HOST).or_insert(host_header);
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-    let receive_response = async move {
-        let sending = sender.send_request(request.map(Full::new));
-        let (head, body) = sending.await.map_err(io::Error::other)?.into_parts();
-        let body =
-            Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    // The connection ends when the sender is dropped. Its errors also appear in the response.
-    let (result, _) = tokio::join!(receive_response, connection);
-    result
 }

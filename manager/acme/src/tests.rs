@@ -14,8 +14,8 @@ use types::id::OsRandom;
 use types::route::RouteSettings;
 use types::service::labels::ROUTE;
 use types::{
-    Certificate, Cluster, FEATURE_LEVEL, Meta, Network, NetworkId, NetworkSpec, SecretBytes,
-    ServiceId, System, Timestamp, testing,
+    Certificate, Cluster, Meta, Network, NetworkId, NetworkSpec, SecretBytes, ServiceId, System,
+    Timestamp, testing,
 };
 
 use self::authority::{LATENCY, LEGO_TIME, TestAuthority, URL};
@@ -55,7 +55,6 @@ impl World {
         let mut cluster = Cluster {
             content_key: SecretBytes::new(STORE_KEY.to_vec()),
             acme_account: Some(account),
-            feature_level: FEATURE_LEVEL,
             ..testing::cluster()
         };
         cluster.spec.routes = Some(settings);

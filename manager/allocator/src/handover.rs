@@ -1,8 +1,7 @@
 //! Passes the addresses of a slot from a task to its successor.
 //!
-//! Two tasks that have not ended never have the same address, so managers of earlier releases can
-//! apply these changes and continue from them. A successor thus starts without the address. It is
-//! scheduled like any task, and its node downloads the image while it waits.
+//! Two tasks that have not ended never have the same address. A successor thus starts without the
+//! address. It is scheduled like any task, and its node downloads the image while it waits.
 //!
 //! ```text
 //! db.1 (old)  10.0.1.3  is stopping         db.1 (new)  no address  PENDING, then PREPARING

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use store::subnets::SubnetAllocator;
 use store::{Action, AddressOwner, Object, Plan};
 use types::docker_names::VXLAN_IDS_OPTION;
-use types::feature_level::{ADDRESS_CHANGE_LEVEL, supports};
 use types::network::{Subnet, VirtualIp};
 use types::{Network, ServiceId, Task, TaskId, address_conflict};
 
@@ -112,11 +111,6 @@ impl AllocationPass<'_> {
 
     fn move_task(&mut self, ingress: &Network, id: TaskId) -> Option<Action> {
         let task = self.state.task(id)?;
-        // A node below this feature level cannot change the address of a running task.
-        let node = task.node_id.and_then(|node_id| self.state.node(node_id));
-        if node.is_some_and(|node| !supports(node, ADDRESS_CHANGE_LEVEL)) {
-            return None;
-        }
         let addresses = self.take_in_first_segment(ingress, AddressOwner::Task(id))?;
         let mut task = Task::clone(task);
         for attachment in &mut task.attachments {
@@ -141,10 +135,9 @@ mod tests {
     use super::*;
     use crate::fixture::{World, ingress, port, service_on};
 
-    fn node(number: u128, feature_level: u32, machine_subnet: &str) -> Node {
+    fn node(number: u128, machine_subnet: &str) -> Node {
         let mut node = types::testing::node(number);
         let description = node.description.as_mut().unwrap();
-        description.feature_level = feature_level;
         description.network.machine_subnets = vec![machine_subnet.parse().unwrap()];
         node
     }
@@ -163,8 +156,8 @@ mod tests {
         let mut world = World::new();
         world.create(ingress(9));
         world.create(service_on(1, &[], &[port(80, 80, PublishMode::Ingress)]));
-        world.create(node(1, ADDRESS_CHANGE_LEVEL, "192.0.2.0/24"));
-        world.create(node(2, ADDRESS_CHANGE_LEVEL - 1, "192.0.2.0/24"));
+        world.create(node(1, "192.0.2.0/24"));
+        world.create(node(2, "192.0.2.0/24"));
         for number in [1, 2] {
             world.create_task(number, 1);
             world.settle();
@@ -175,31 +168,28 @@ mod tests {
         assert_eq!(before, ["10.255.0.0/24 10.255.0.1 4096"], "subnet, gateway and VNI");
         assert_eq!(world.addresses_or_reason(2), "10.255.0.4");
 
-        // Node 3 conflicts with the ingress subnet. Task 2 keeps its address, and with it the old
-        // subnet, because its node has a lower feature level.
-        world.create(node(3, ADDRESS_CHANGE_LEVEL, "10.255.0.128/25"));
-        // Each of the three steps of a move must take at most one plan.
-        for _ in 0..3 {
+        // Node 3 conflicts with the ingress subnet.
+        world.create(node(3, "10.255.0.128/25"));
+        // Each of the first two steps of a move must take at most one plan.
+        for _ in 0..2 {
             for transaction in world.plan().transactions {
                 world.apply(transaction);
             }
         }
         let new = "241.0.0.0/16 241.0.0.1 4097".to_owned();
-        assert_eq!(world.subnets(9), [new.clone(), before[0].clone()]);
+        assert_eq!(world.subnets(9)[0], new);
         assert_eq!(world.addresses_or_reason(1), "241.0.0.2");
-        assert_eq!(world.virtual_ips(1), ["241.0.0.3/16"]);
-        assert_eq!(world.addresses_or_reason(2), "10.255.0.4");
-        world.create_task(3, 1);
-        world.settle();
-        assert_eq!(world.addresses_or_reason(3), "241.0.0.4");
+        assert_eq!(world.addresses_or_reason(2), "241.0.0.3");
+        assert_eq!(world.virtual_ips(1), ["241.0.0.4/16"]);
 
         // The old subnet is removed with its last address, also after a change of the leader.
         world.change_leader();
-        world.fail_task(2);
+        world.create_task(3, 1);
         world.settle();
+        assert_eq!(world.addresses_or_reason(3), "241.0.0.5");
         assert_eq!(world.subnets(9), std::slice::from_ref(&new));
 
-        world.create(node(4, ADDRESS_CHANGE_LEVEL, "241.0.0.0/16"));
+        world.create(node(4, "241.0.0.0/16"));
         world.settle();
         assert_eq!(world.subnets(9), [new], "a subnet in 240.0.0.0/4 stays despite a conflict");
     }

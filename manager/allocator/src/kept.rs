@@ -1,7 +1,7 @@
 //! Decides which addresses the slots of a service keep. They are part of the service's endpoint.
 //!
 //! The entries of a slot follow its newest task that is meant to run. A task that already has
-//! addresses overrides them, because a leader of an earlier release ignores the entries. A slot
+//! addresses overrides them, because it may have been stored without regard to them. A slot
 //! without such a task is *idle*, and keeps its entries until its network runs out of addresses.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,6 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use store::{Action, AddressOwner, AddressRange, State};
-use types::feature_level::{KEPT_ADDRESS_LEVEL, unsupporting_manager};
 use types::network::{Endpoint, KeptAddresses, NetworkAttachmentSpec, SlotOwner, Subnet};
 use types::{Network, NetworkId, Service, Task, TaskId};
 
@@ -111,14 +110,12 @@ fn predecessor<'s>(state: &'s State, task: &Task) -> Option<&'s Task> {
         .max_by_key(|other| (other.meta.creation(), other.id))
 }
 
-/// Whether a slot without entries gets them with this task. A slot from an earlier release only
-/// does so in a deployment, because its name then resolves to another address.
+/// Whether a slot without entries gets them with this task. One that was stored without any
+/// only does so in a deployment, because its name then resolves to another address.
 fn begins_to_keep(state: &State, task: &Task) -> bool {
-    let nodes = || state.nodes().map(AsRef::as_ref);
     task.spec.has_fixed_address()
         || (task.attachments.is_empty()
-            && predecessor(state, task).is_none_or(|old| !old.spec.is_same_work(&task.spec))
-            && unsupporting_manager(nodes(), KEPT_ADDRESS_LEVEL).is_none())
+            && predecessor(state, task).is_none_or(|old| !old.spec.is_same_work(&task.spec)))
 }
 
 fn addresses_on(task: &Task, network: NetworkId) -> Option<&[IpNet]> {

@@ -13,7 +13,6 @@ use trace::Span;
 use transport::Tls;
 use transport::authorize::Caller;
 use types::deployer::Confinement;
-use types::feature_level::TRACE_LEVEL;
 use types::image::Reference;
 use types::{Author, System, TraceContext, Version};
 
@@ -178,8 +177,10 @@ impl ControlApi {
     /// Commits a transaction. Each service in it is first marked with the OpenTelemetry trace of
     /// the request and, if it begins a deployment, with the user and the time.
     pub(crate) async fn propose(&self, mut actions: Vec<Action>) -> Result<Version, Error> {
-        self.record_deployments(&self.store.state(), &mut actions, self.system.now());
-        attach_trace(&mut actions, self.trace());
+        let state = self.store.state();
+        self.record_deployments(&state, &mut actions, self.system.now());
+        self.add_level(&state, &mut actions)?;
+        attach_trace(&mut actions, trace::current());
         let proposal = self.proposer.propose_recorded(actions, self.audit_record());
         Span::child("Raft write").run(proposal).await.map_err(Error::from_propose)
     }
@@ -208,13 +209,6 @@ impl ControlApi {
     /// The user of a change, for the audit log. The field `events` is only for events of nodes.
     pub(crate) fn audit_record(&self) -> EventRecord {
         EventRecord { author: self.author.as_deref().cloned(), events: vec![] }
-    }
-
-    /// The trace of the current request, if the cluster's feature level allows storing traces.
-    fn trace(&self) -> Option<TraceContext> {
-        let current = trace::current()?;
-        let state = self.state();
-        (state.cluster()?.feature_level >= TRACE_LEVEL).then_some(current)
     }
 }
 

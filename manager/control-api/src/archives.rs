@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use types::NodeId;
-use types::feature_level::{IMAGE_ARCHIVES_LEVEL, supports};
 use types::image::Reference;
 use types::image_copies::Holders;
 use types::node::{NodeImage, NodeState};
@@ -22,9 +21,7 @@ impl ControlApi {
             .values()
             .flat_map(Holders::available)
             .filter(|node| holders.values().all(|of_image| of_image.contains(node)))
-            .max_by_key(|node| {
-                (supports(node, IMAGE_ARCHIVES_LEVEL), node.status.state == NodeState::Ready)
-            });
+            .max_by_key(|node| node.status.state == NodeState::Ready);
         let node = best.ok_or_else(|| {
             let list = Vec::from_iter(names.iter().map(Reference::to_string)).join(" and ");
             Error::Precondition(format!("No such image: no ready node has {list}"))

@@ -14,10 +14,6 @@ use store::State;
 use types::backup::{
     BackupList, BackupRecord, BackupResult, Origin, Repository, RestoreKind, RestoreTest, Subject,
 };
-use types::feature_level::{
-    BACKUP_LEVEL, BACKUP_OPTIONS_LEVEL, BACKUP_PATHS_LEVEL, RESTORE_ORIGIN_LEVEL,
-    RESTORE_TEST_LEVEL,
-};
 use types::node::NodeState;
 use types::volume::{can_name, is_valid_volume_name};
 use types::volume_move::VolumeMove;
@@ -100,19 +96,9 @@ impl ControlApi {
         (is_leader && state.backups().is_some_and(|backups| !backups.is_drill)).then_some(state)
     }
 
-    /// Fails if a manager could not store the destination of backups.
-    pub fn check_backups_supported(&self) -> Result<(), Error> {
-        self.check_feature_level(BACKUP_LEVEL).map(drop)
-    }
-
     /// Stores the destination of backups. That ends a drill.
     pub async fn set_up_backups(&self, setup: &BackupSetup) -> Result<(), Error> {
         let BackupSetup { destination, result, .. } = setup;
-        self.require_level(if setup.skips_tests { RESTORE_TEST_LEVEL } else { BACKUP_LEVEL })
-            .await?;
-        if !setup.destination.options.is_empty() {
-            self.require_level(BACKUP_OPTIONS_LEVEL).await?;
-        }
         let key = self.store_key().await?;
         let sealed = store::backups::seal_destination(&key, destination).map_err(Error::Seal)?;
         self.change_cluster(|cluster| {
@@ -237,7 +223,6 @@ impl ControlApi {
         if self.deployer.is_some() {
             return Err(Error::Precondition("only an operator can test a restore".to_owned()));
         }
-        self.check_feature_level(RESTORE_TEST_LEVEL)?;
         let state = self.state();
         let service = key.map(|key| key::service(&state, key)).transpose()?;
         let is_selected = |subject: Subject| match service {
@@ -301,9 +286,6 @@ impl ControlApi {
                 format!("{snapshot:.70?} is not an ID: `swarmctl backup ls SERVICE` lists them");
             return Err(Invalid::new("Snapshot", problem).into());
         }
-        if !paths.is_empty() {
-            self.check_feature_level(BACKUP_PATHS_LEVEL)?;
-        }
         let snapshot = &snapshot.to_ascii_lowercase();
         let state = self.state();
         state.backups().ok_or_else(not_set_up)?;
@@ -338,9 +320,6 @@ impl ControlApi {
                 }
                 NodeState::Ready | NodeState::Down | NodeState::Unknown => {}
             }
-        }
-        if planned.restore.is_some_and(|restore| restore.origin.is_some()) {
-            self.require_level(RESTORE_ORIGIN_LEVEL).await?;
         }
         self.change_cluster(|cluster| {
             let planned = plan()?;

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use identity::{ClientSubject, NODE_VALIDITY_DEFAULT, RootCa};
 use types::access::{Client, ClientRole};
-use types::blocked::Blocked;
 use types::deployer::Confinement;
-use types::feature_level::{DEPLOYER_LEVEL, FIREWALL_LEVEL, unsupporting_manager};
-use types::{ClientId, Cluster, ClusterId, Node, Timestamp};
+use types::{ClientId, Cluster, ClusterId, Timestamp};
 
 use crate::{ControlApi, Error, Invalid, validate};
 
@@ -113,19 +111,10 @@ impl ControlApi {
         now: Timestamp,
         store: fn(&mut Cluster, ClientId, &Client, Timestamp) -> Result<(), Error>,
     ) -> Result<IssuedClient, Error> {
-        let ClientView { id, mut client } = view;
-        client.confinement =
-            client.confinement.map(|given| self.with_firewall(given)).transpose()?;
-        let level = match &client.confinement {
-            Some(deployer) if deployer.is_firewalled => FIREWALL_LEVEL,
-            Some(_) => DEPLOYER_LEVEL,
-            None => 0,
-        };
-        self.check_feature_level(level)?;
+        let ClientView { id, client } = view;
         let (certificate_pem, cluster) = self
             .change_cluster(|cluster| {
                 store(cluster, id, &client, now)?;
-                cluster.feature_level = cluster.feature_level.max(level);
                 let subject =
                     ClientSubject { cluster_id: cluster.id, role: client.role, client_id: id };
                 let signed = signer(cluster)?
@@ -142,21 +131,6 @@ impl ControlApi {
             cluster_id: cluster.id,
             managers: self.cluster()?.managers,
         })
-    }
-
-    /// Keys must be renewable in the middle of an upgrade. While a manager is too old to store the
-    /// firewall, a deployer is therefore created without it, unless it names one of its grants.
-    fn with_firewall(&self, given: Confinement) -> Result<Confinement, Error> {
-        let state = self.store.state();
-        let is_old_manager = |node: &Node| {
-            node.id != self.membership.self_id()
-                && node.description.is_some()
-                && unsupporting_manager([node], FIREWALL_LEVEL).is_some()
-        };
-        let is_firewalled = self.stored_cluster()?.feature_level >= FIREWALL_LEVEL
-            || given.ungranted() != Blocked::ALL
-            || !state.nodes().any(|node| is_old_manager(node));
-        Ok(Confinement { is_firewalled, ..given })
     }
 
     /// Issues a certificate with which clients verify this manager by one of these names.

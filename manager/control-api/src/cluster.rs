@@ -19,6 +19,8 @@ use crate::{ControlApi, Error};
 pub struct ClusterView {
     pub id: ClusterId,
     pub meta: Meta,
+    /// The feature level of the swarm.
+    pub level: u32,
     pub spec: ClusterSpec,
     /// PEM bundle of the trusted root CA certificates.
     pub root_cert_pem: String,
@@ -87,6 +89,7 @@ impl ControlApi {
         Ok(ClusterView {
             id: cluster.id,
             meta: cluster.meta,
+            level: cluster.feature_level,
             spec: cluster.spec.clone(),
             root_cert_pem: cluster.root_ca.cert_pem.clone(),
             worker_token: self.redact_token(&cluster.root_ca.worker_token),

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use store::{Kind, State};
-use types::feature_level::{CONTAINER_REQUESTS_LEVEL, supports};
 use types::node::NodeState;
 use types::{ClientId, ContainerRequest, Node, NodeId, Task, TaskId, task_key};
 
@@ -64,10 +63,9 @@ impl ControlApi {
     /// The address of a node for requests to its containers. `None` for the node of this manager.
     ///
     /// # Errors
-    /// Fails if the node does not run, or the daemon of the node or the leader is too old.
+    /// Fails if the node does not run, or its address is unknown.
     pub fn container_node(&self, id: NodeId) -> Result<Option<ContainerNode>, Error> {
-        let self_id = self.membership.self_id();
-        if id == self_id {
+        if id == self.membership.self_id() {
             return Ok(None);
         }
         let state = self.state();
@@ -81,39 +79,9 @@ impl ControlApi {
         if let Some(reason) = reason {
             return Err(Error::Precondition(format!("node {hostname} {reason}")));
         }
-        let leader_raft_id = self.membership.leader();
-        let is_leader = |node: &Node| {
-            node.manager_status
-                .as_ref()
-                .is_some_and(|status| Some(status.raft_id) == leader_raft_id)
-        };
-        let remote_leader = state.nodes().find(|node| node.id != self_id && is_leader(node));
-        // The leader permits the request and the node serves it, so both must support it.
-        let mut involved = remote_leader.into_iter().chain([node]);
-        if let Some(too_old) = involved.find(|node| !supports(node, CONTAINER_REQUESTS_LEVEL)) {
-            return Err(Error::Precondition(format!(
-                "node {} has an earlier version, which does not support requests to containers of \
-                 other nodes: upgrade it",
-                too_old.hostname()
-            )));
-        }
         let unknown = || Error::Precondition(format!("the address of node {hostname} is unknown"));
         let addr = state.peer_address(node).ok_or_else(unknown)?;
         Ok(Some(ContainerNode { id, hostname, addr }))
-    }
-
-    /// Fails if the daemon of a node is too old to accept requests for its images, volumes and disk
-    /// usage that another node forwards. `level` is the feature level that the request needs.
-    pub fn check_machine_requests(&self, id: NodeId, level: u32) -> Result<(), Error> {
-        let state = self.state();
-        let node = node_by_id(&state, id)?;
-        if supports(node, level) {
-            return Ok(());
-        }
-        Err(Error::Precondition(format!(
-            "node {} has an earlier version: upgrade it, or run the command there",
-            node.hostname()
-        )))
     }
 
     /// Obtains the leader's permission to send a request to a node, and returns the ID of that
@@ -177,7 +145,6 @@ mod tests {
     use store::{Action, Object};
     use types::TaskState;
     use types::id::SHORT_ID_LEN;
-    use types::node::NodeDescription;
 
     use super::*;
     use crate::testing::{Fixture, node_id};
@@ -218,39 +185,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_running_nodes_with_the_feature_level_receive_requests() {
+    async fn only_running_nodes_receive_requests() {
         let addr: IpAddr = [192, 0, 2, 1].into();
-        let level = CONTAINER_REQUESTS_LEVEL;
-        // n1 handles the request and n2 (Raft ID 2) leads. `state` and `levels` apply to n2 and
-        // n3. `Ok` holds the address of the target, which n1 does not need for itself.
-        for (target, state, levels, expected) in [
-            ("n1", NodeState::Ready, [0, 0], Ok(None)),
-            ("n3", NodeState::Ready, [level, level], Ok(Some(addr))),
-            ("n3", NodeState::Unknown, [level, level], Ok(Some(addr))),
-            ("n3", NodeState::Down, [level, level], Err("n3 is down")),
-            ("n3", NodeState::Disconnected, [level, level], Err("no connection")),
-            ("n3", NodeState::Ready, [level, level - 1], Err("node n3 has an earlier")),
-            ("n3", NodeState::Ready, [level - 1, level], Err("node n2 has an earlier")),
-            ("n4", NodeState::Ready, [level, level], Err("not found")),
+        // n1 handles the request, and `state` applies to n2. `Ok` holds the address of the target,
+        // which n1 does not need for itself.
+        for (target, state, expected) in [
+            ("n1", NodeState::Ready, Ok(None)),
+            ("n2", NodeState::Ready, Ok(Some(addr))),
+            ("n2", NodeState::Unknown, Ok(Some(addr))),
+            ("n2", NodeState::Down, Err("n2 is down")),
+            ("n2", NodeState::Disconnected, Err("no connection")),
+            ("n3", NodeState::Ready, Err("not found")),
         ] {
-            let fixture = Fixture::with_managers_and_workers(2, 1).await;
-            fixture.membership.set_leader(2);
-            for (hostname, feature_level) in ["n2", "n3"].into_iter().zip(levels) {
-                let mut node = Node::clone(fixture.api.state().node(node_id(hostname)).unwrap());
-                node.status.state = state;
-                node.status.addr = Some(addr);
-                node.description = Some(NodeDescription {
-                    hostname: node.hostname(),
-                    feature_level,
-                    ..NodeDescription::default()
-                });
-                fixture.commit(Action::Update(Object::from(node))).await;
-            }
+            let fixture = Fixture::manager_with_workers(1).await;
+            let mut node = Node::clone(fixture.api.state().node(node_id("n2")).unwrap());
+            node.status.state = state;
+            node.status.addr = Some(addr);
+            fixture.commit(Action::Update(Object::from(node))).await;
             let found = fixture.api.container_node(node_id(target));
             match (found, expected) {
                 (Ok(found), Ok(expected)) => assert_eq!(found.map(|node| node.addr), expected),
                 (Err(error), Err(text)) => assert!(error.to_string().contains(text), "{error}"),
-                (found, _) => panic!("{target} {state} {levels:?}: {found:?}"),
+                (found, _) => panic!("{target} {state}: {found:?}"),
             }
         }
     }

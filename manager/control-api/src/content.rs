@@ -14,7 +14,6 @@ use std::sync::Arc;
 use prost::Message as _;
 use seal::{Plain, StoreKey};
 use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
-use types::feature_level::RELEASE_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::risk::Risk;
 use types::secret::{Content, ContentId, ContentSpec};
@@ -22,7 +21,7 @@ use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, Times
 
 use self::rotation::{Rotation, fallback_using_secret};
 use crate::api::STALE_RETRIES_MAX;
-use crate::service::{redacted, settings};
+use crate::service::redacted;
 use crate::{ControlApi, Error, Invalid, key, validate};
 
 pub(crate) use kind::ContentKind;
@@ -260,12 +259,6 @@ impl ControlApi {
             if batch.actions.is_empty() {
                 break;
             }
-            // Services with update steps start a trial, whose feature level all nodes must have.
-            let mut affected = batch.services.iter().filter_map(|id| state.service(*id));
-            if affected.any(|service| !service.spec.update_steps().is_empty()) {
-                settings::check_nodes(&state, RELEASE_LEVEL)?;
-            }
-            self.raise_level_for_actions(&batch.actions).await?;
             let written = match self.risks_of_actions(&batch.actions) {
                 Ok(found) => self.propose(batch.actions).await.map(|_| found),
                 Err(error) => Err(error),

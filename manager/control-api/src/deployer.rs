@@ -22,7 +22,6 @@ use oci::Digest;
 use store::{Kind, State};
 use types::blocked::BLOCKED_LABEL;
 use types::deployer::{Confinement, MANAGERS};
-use types::feature_level::{DEPLOYER_LEVEL, FIREWALL_LEVEL, supports};
 use types::image::{ImageName, Reference};
 use types::node::{Availability, NodeImage, NodeState};
 use types::risk::Risk;
@@ -175,11 +174,9 @@ impl ControlApi {
     pub fn find_build_node(&self, requested: Option<&str>) -> Result<ContainerTarget, Error> {
         let deployer = self.deployer.clone().unwrap_or_default();
         let requested = requested.map(|key| self.find_node(key)).transpose()?;
-        let level = if deployer.blocked().is_any() { FIREWALL_LEVEL } else { DEPLOYER_LEVEL };
         let is_eligible = |node: &&Arc<Node>| {
             let is_worker = node.spec.role == NodeRole::Worker && node.manager_status.is_none();
             (is_worker || deployer.has(MANAGERS))
-                && supports(node, level)
                 && node.status.state == NodeState::Ready
                 && node.spec.availability == Availability::Active
                 && requested.as_ref().is_none_or(|target| target.node == node.id)
@@ -188,8 +185,8 @@ impl ControlApi {
             |node: &&Arc<Node>| Digest::of(format!("{} {:?}", node.id, deployer.stacks).as_bytes());
         let state = self.store.state();
         let node = state.nodes().filter(is_eligible).min_by_key(rank).ok_or_else(|| {
-            let problem = "a deployer builds on an active worker with the current version, or with \
-                           the grant managers on any such node, and none was found";
+            let problem = "a deployer builds on an active worker, or with the grant managers on \
+                           any active node, and none was found";
             Error::Precondition(problem.to_owned())
         })?;
         Ok(ContainerTarget { node: node.id, task: None })

@@ -30,8 +30,8 @@ pub fn watch_as<E>(
     Ok(batches.boxed())
 }
 
-/// Whether readers may see an event. The content decides, because stored events and those of older
-/// daemons carry no flag for their visibility.
+/// Whether readers may see an event. The content decides, because events carry no flag
+/// for their visibility.
 fn is_visible(event: &Event) -> bool {
     let has_attribute = |name: &str| !event.attribute(name).is_empty();
     match event.kind {

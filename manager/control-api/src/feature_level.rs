@@ -1,131 +1,151 @@
-//! Raises the feature level of the cluster when a request needs it. The level is a number for the
-//! features that all managers can store, so it only rises once all of them are new enough.
+//! Raises the [feature level](types::feature_level) of the swarm, in the same transaction as the
+//! change that needs it. A refused change therefore leaves the way back to the previous release.
 
 use std::sync::Arc;
 
-use store::{Action, Object};
-use types::feature_level::{STACK_LEVEL, TRACE_LEVEL, required_level, unsupporting_manager};
-use types::{Node, ServiceSpec};
+use store::{Action, Object, State};
+use types::feature_level::{self, FEATURE_LEVEL, PREVIOUS_LEVEL};
+use types::node::NodeState;
+use types::{Cluster, Node, NodeRole};
 
 use crate::{ControlApi, Error};
 
-/// The feature level that every cluster and every manager supports.
-const BASE_LEVEL: u32 = 1;
+/// Whether an object uses a feature that the previous release lacks.
+fn is_new(object: &Object) -> bool {
+    matches!(object, Object::Cluster(cluster) if cluster.feature_level > PREVIOUS_LEVEL)
+}
 
 impl ControlApi {
-    /// Raises the feature level to what this spec needs, or fails if a manager is too old.
-    pub(crate) async fn raise_level_for_spec(&self, spec: &ServiceSpec) -> Result<(), Error> {
-        self.raise_level_for_request(required_level(spec)).await
+    /// The feature level of the swarm, in this manager's own state.
+    #[must_use]
+    pub fn level(&self) -> Option<u32> {
+        self.store.state().cluster().map(|cluster| cluster.feature_level)
     }
 
-    /// Like [`Self::raise_level_for_spec`], for all objects that a transaction creates or updates.
-    pub(crate) async fn raise_level_for_actions(&self, actions: &[Action]) -> Result<(), Error> {
-        let objects = actions.iter().filter_map(|action| match action {
-            Action::Create(object) | Action::Update(object) => Some(object),
-            _ => None,
-        });
-        let levels = objects.map(|object| match object {
-            Object::Service(service) => required_level(&service.spec),
-            Object::Stack(_) => STACK_LEVEL,
-            _ => BASE_LEVEL,
-        });
-        self.raise_level_for_request(levels.max().unwrap_or(BASE_LEVEL)).await
-    }
-
-    /// Like [`Self::require_level`]. Services store the OpenTelemetry trace of their last request,
-    /// so a traced request also raises the cluster to the level for that, if all managers have it.
-    async fn raise_level_for_request(&self, mut needed: u32) -> Result<(), Error> {
-        if trace::current().is_some() && self.too_old_manager(TRACE_LEVEL).is_none() {
-            needed = needed.max(TRACE_LEVEL);
-        }
-        self.require_level(needed).await
-    }
-
-    /// Writes `needed` as the feature level of the cluster, unless it has at least this level.
-    pub(crate) async fn require_level(&self, needed: u32) -> Result<(), Error> {
-        let must_raise = self.check_feature_level(needed)?;
-        if !must_raise {
+    /// Raises a swarm whose state is from an earlier release to the level of the previous one.
+    pub async fn reach_previous_level(&self) -> Result<(), Error> {
+        if self.level().is_none_or(|level| level >= PREVIOUS_LEVEL) {
             return Ok(());
         }
-        self.change_cluster(|cluster| {
-            cluster.feature_level = cluster.feature_level.max(needed);
-            Ok(())
-        })
-        .await
+        // Each transaction raises the level, so this one needs no other change.
+        self.change_cluster(|_| Ok(())).await
     }
 
-    /// Whether the cluster must be raised to `needed`. Fails if a manager does not support it.
-    pub(crate) fn check_feature_level(&self, needed: u32) -> Result<bool, Error> {
-        if needed <= BASE_LEVEL || needed <= self.stored_cluster()?.feature_level {
-            return Ok(false);
+    /// Adds the level that a transaction needs to it. Fails if a node does not support that level.
+    pub(crate) fn add_level(&self, state: &State, actions: &mut Vec<Action>) -> Result<(), Error> {
+        let Some(stored) = state.cluster() else { return Ok(()) };
+        let uses_new_feature = actions.iter().any(|action| match action {
+            Action::Create(object) | Action::Update(object) => is_new(object),
+            _ => false,
+        });
+        let needed = if uses_new_feature { FEATURE_LEVEL } else { PREVIOUS_LEVEL };
+        if stored.feature_level >= needed {
+            return Ok(());
         }
-        match self.too_old_manager(needed) {
-            None => Ok(true),
-            Some(manager) => Err(Error::Precondition(format!(
-                "the request uses options of feature level {needed}, which manager {manager} does \
-                 not support: upgrade all managers first"
-            ))),
+        if uses_new_feature {
+            self.check_upgraded(state)?;
         }
+        // The store reads the level when it applies an action, so the cluster must come first.
+        let written = actions.iter().enumerate().find_map(|(position, action)| match action {
+            Action::Update(Object::Cluster(cluster)) => Some((position, cluster.clone())),
+            _ => None,
+        });
+        let cluster = written.as_ref().map_or(stored, |(_, cluster)| cluster);
+        let raised = Cluster { feature_level: needed, ..Cluster::clone(cluster) };
+        if let Some((position, _)) = written {
+            actions.remove(position);
+        }
+        actions.insert(0, Action::Update(Object::from(raised)));
+        Ok(())
     }
 
-    /// The hostname of another manager that does not support this level.
-    fn too_old_manager(&self, level: u32) -> Option<String> {
-        let state = self.state();
+    /// Fails unless all nodes have this release. A worker that is down is refused when it returns.
+    fn check_upgraded(&self, state: &State) -> Result<(), Error> {
         let self_id = self.membership.self_id();
-        // This manager is left out, because its stored level can still be from before its upgrade.
-        let others = state.nodes().filter(|node| node.id != self_id);
-        unsupporting_manager(others.map(Arc::as_ref), level).map(Node::hostname)
+        let is_behind = |node: &&Arc<Node>| {
+            let is_manager = node.spec.role == NodeRole::Manager || node.manager_status.is_some();
+            match feature_level::of_node(node) {
+                // The stored level of this manager can still be from before its upgrade.
+                _ if node.id == self_id => false,
+                Some(level) if level >= FEATURE_LEVEL => false,
+                Some(_) => is_manager || node.status.state != NodeState::Down,
+                None => is_manager,
+            }
+        };
+        let Some(node) = state.nodes().find(is_behind) else { return Ok(()) };
+        Err(Error::Precondition(format!(
+            "the request uses a new feature, which node {} does not support: run `swarmctl upgrade`",
+            node.hostname()
+        )))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use types::container_spec::{Mount, MountKind};
+    use types::NodeId;
     use types::node::NodeDescription;
-    use types::{Cluster, FEATURE_LEVEL, NodeId};
 
     use super::*;
     use crate::testing::{Fixture, service_named};
 
-    /// A cluster at the base level, whose second manager has reported `second_level`.
-    async fn two_managers(second_level: Option<u32>) -> Fixture {
-        let fixture = Fixture::with_managers_and_workers(2, 0).await;
-        let mut cluster = Cluster::clone(&*fixture.api.stored_cluster().unwrap());
-        cluster.feature_level = BASE_LEVEL;
+    /// A swarm at `level`, with the managers 1 and 2 and the worker 3.
+    async fn swarm_at(level: u32) -> Fixture {
+        let fixture = Fixture::with_managers_and_workers(2, 1).await;
+        let stored = fixture.api.stored_cluster().unwrap();
+        let cluster = Cluster { feature_level: level, ..Cluster::clone(&stored) };
         fixture.commit(Action::Update(Object::from(cluster))).await;
-        let state = fixture.api.state();
-        let mut node = Node::clone(state.node(NodeId::from_number(2)).unwrap());
-        node.description = second_level
-            .map(|feature_level| NodeDescription { feature_level, ..NodeDescription::default() });
-        fixture.commit(Action::Update(Object::from(node))).await;
+        for number in 1..=3 {
+            report(&fixture, number, Some(FEATURE_LEVEL), NodeState::Ready).await;
+        }
         fixture
     }
 
+    async fn report(fixture: &Fixture, number: u128, level: Option<u32>, state: NodeState) {
+        let stored = fixture.api.state().node(NodeId::from_number(number)).cloned().unwrap();
+        let mut node = Node::clone(&stored);
+        node.status.state = state;
+        node.description = level
+            .map(|feature_level| NodeDescription { feature_level, ..NodeDescription::default() });
+        fixture.commit(Action::Update(Object::from(node))).await;
+    }
+
     #[tokio::test]
-    async fn level_rises_when_an_object_needs_it_and_all_managers_support_it() {
-        let mut with_volume = service_named("db");
-        let mounts = &mut Arc::make_mut(&mut with_volume.task).container.mounts;
-        mounts.push(Mount {
-            kind: MountKind::Volume,
-            source: "data".to_owned(),
-            target: "/data".into(),
-            ..Mount::default()
-        });
-        // A volume needs level 2. The last column is the level afterward, or `None` for a refusal.
-        for (name, spec, second_level, expected) in [
-            ("nothing new", &service_named("web"), Some(FEATURE_LEVEL), Some(BASE_LEVEL)),
-            ("a volume", &with_volume, Some(FEATURE_LEVEL), Some(2)),
-            ("a manager without feature levels", &with_volume, Some(0), None),
-            ("a manager without a report", &with_volume, None, None),
+    async fn new_feature_needs_all_managers_and_all_nodes_that_are_not_down() {
+        let previous = Some(PREVIOUS_LEVEL);
+        for (name, number, level, state, is_raised) in [
+            ("this manager, with an outdated report", 1, previous, NodeState::Ready, true),
+            ("another manager", 2, previous, NodeState::Ready, false),
+            ("a manager that is down", 2, previous, NodeState::Down, false),
+            ("a manager without a report", 2, None, NodeState::Unknown, false),
+            ("a worker", 3, previous, NodeState::Ready, false),
+            ("a worker that is down", 3, previous, NodeState::Down, true),
+            ("a worker without a report", 3, None, NodeState::Unknown, true),
         ] {
-            let fixture = two_managers(second_level).await;
-            let raised = fixture.api.raise_level_for_spec(spec).await;
-            let level = fixture.api.stored_cluster().unwrap().feature_level;
-            assert_eq!(level, expected.unwrap_or(BASE_LEVEL), "{name}");
-            assert_eq!(raised.is_ok(), expected.is_some(), "{name}");
-            if let Err(error) = raised {
-                assert!(error.to_string().contains("upgrade all managers"), "{name}: {error}");
+            let fixture = swarm_at(PREVIOUS_LEVEL).await;
+            report(&fixture, number, level, state).await;
+            let use_feature = |cluster: &mut Cluster| {
+                cluster.feature_level = FEATURE_LEVEL;
+                Ok(())
+            };
+            let result = fixture.api.change_cluster(use_feature).await;
+            let expected = if is_raised { FEATURE_LEVEL } else { PREVIOUS_LEVEL };
+            assert_eq!(fixture.api.level(), Some(expected), "{name}");
+            if let Err(error) = result {
+                assert!(error.to_string().contains("swarmctl upgrade"), "{name}: {error}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn earlier_swarm_rises_to_the_previous_level_and_no_further() {
+        let fixture = swarm_at(2).await;
+        report(&fixture, 2, Some(2), NodeState::Down).await;
+        fixture.api.reach_previous_level().await.unwrap();
+        assert_eq!(fixture.api.level(), Some(PREVIOUS_LEVEL));
+
+        let fixture = swarm_at(2).await;
+        let service = types::Service::new(types::ServiceId::from_number(9), service_named("web"));
+        fixture.api.propose(vec![Action::Create(service.into())]).await.unwrap();
+        assert_eq!(fixture.api.level(), Some(PREVIOUS_LEVEL));
     }
 }

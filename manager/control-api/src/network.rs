@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, Kind, Object, ObjectId, PREDEFINED, State, TRANSACTION_ACTIONS_MAX};
-use types::feature_level::NODE_CONFIG_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::{Meta, Network, NetworkId, NetworkSpec, ServiceId, address_conflict};
 
@@ -42,13 +41,6 @@ impl ControlApi {
         if spec.driver.is_global() && spec.pools.len() <= validate::POOLS_MAX {
             store::subnets::choose_by_size(&self.state(), &mut spec.pools)
                 .map_err(|error| Error::Precondition(error.to_string()))?;
-        }
-        let config_from = spec.config_from.as_ref();
-        if config_from.is_some_and(|name| self.state().network_by_name(name).is_none()) {
-            // Each node takes the settings from its own network of that name, which older managers
-            // do not support. An invalid spec must not raise the feature level for that.
-            validate::network_spec(&spec)?;
-            self.require_level(NODE_CONFIG_LEVEL).await?;
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
         let id = network.id;

@@ -34,7 +34,7 @@ impl ControlApi {
         let service = self.new_service(&self.state(), spec)?;
         let actions = vec![Action::Create(service.into())];
         let risks = self.risks_of_actions(&actions)?;
-        Ok(ChangePlan { warnings, ..self.plan(actions).await? }.with_risks(risks))
+        Ok(ChangePlan { warnings, risks, ..self.plan(actions).await? })
     }
 
     /// Returns what the update or rollback of a service would do.
@@ -45,7 +45,7 @@ impl ControlApi {
         let (service, warnings) = self.changed_service(&update).await?;
         let actions = self.update_actions(service);
         let risks = self.risks_of_actions(&actions)?;
-        Ok(ChangePlan { warnings, ..self.plan(actions).await? }.with_risks(risks))
+        Ok(ChangePlan { warnings, risks, ..self.plan(actions).await? })
     }
 
     /// Returns what the leader would do after this transaction. The actions must be valid, as those

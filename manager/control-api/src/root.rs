@@ -276,7 +276,7 @@ fn invalid_cert(problem: impl std::fmt::Display) -> Error {
     invalid("SigningCACert", problem)
 }
 
-/// Converts the key of a root CA to the only format that older managers read.
+/// Converts the key of a root CA to the one format in which the store keeps it.
 fn as_pkcs8(key_pem: &str) -> Result<String, Error> {
     if key_pem.is_empty() {
         return Ok(String::new());

@@ -13,7 +13,6 @@ mod watch;
 use std::sync::Arc;
 
 use store::{Action, Kind, Object, ObjectId, State};
-use types::feature_level::required_level;
 use types::filter::{self, Filter, Filters};
 use types::login::ServiceLogins;
 use types::node::NodeState;
@@ -94,7 +93,6 @@ impl ControlApi {
         let is_unnamed = spec.name.is_empty();
         self.generate_missing_name(&mut spec);
         let warnings = self.check_new(&mut spec, &image_options).await?;
-        self.raise_level_for_spec(&spec).await?;
         let mut conflicts = 0;
         loop {
             match self.store_new_service(&spec, &image_options).await {
@@ -125,15 +123,14 @@ impl ControlApi {
             let problem = "only a stack can have the rules compose: use `swarmctl deploy`";
             return Err(Error::Precondition(problem.to_owned()));
         }
-        crate::backup::note_paths(&self.state(), None, spec);
+        crate::backup::note_paths(None, spec);
         // `new_service` repeats these checks on a newer state. Here they run on copies, only to
-        // report errors before the slow query of the registry and before the feature level rises.
+        // report errors before the slow query of the registry.
         resolve(&self.state(), &mut spec.clone())?;
         let with_placeholder_id = Service::new(ServiceId::MIN, spec.clone());
         let replaced = None;
         settings::check(&self.state(), replaced, &with_placeholder_id)?;
         crate::network::fixed::check(&self.state(), &with_placeholder_id)?;
-        self.check_feature_level(required_level(spec))?;
         let image_warning = self.resolve_image(spec, None, image_options).await?;
         let mut warnings = validate::warnings(spec);
         warnings.extend(image_warning);
@@ -150,7 +147,7 @@ impl ControlApi {
         mut spec: ServiceSpec,
     ) -> Result<Service, Error> {
         resolve(state, &mut spec)?;
-        crate::backup::note_paths(state, None, &mut spec);
+        crate::backup::note_paths(None, &mut spec);
         if state.service_by_name(&spec.name).is_some() {
             return Err(Error::NameTaken { kind: Kind::Service, name: spec.name });
         }

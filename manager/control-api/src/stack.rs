@@ -150,7 +150,8 @@ impl ControlApi {
         let (plan, _ids) =
             api.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
         let warnings = [inputs.warnings, takeover.warnings, plan.warnings].concat();
-        Ok(ChangePlan { warnings, ..plan }.with_risks(takeover.risks))
+        let risks = [plan.risks, takeover.risks].concat();
+        Ok(ChangePlan { warnings, risks, ..plan })
     }
 
     /// Restores the objects of an earlier deployment.
@@ -237,10 +238,9 @@ impl ControlApi {
                     result => return Ok((result?, vec![])),
                 }
             }
-            if actions.is_empty() || !changes.saving.data.is_empty() {
+            if actions.is_empty() || changes.saving.is_some() {
                 return Ok(changes.into_plan());
             }
-            self.raise_level_for_actions(&actions).await?;
             match self.write_stack(transactions).await {
                 Ok(()) => return Ok(changes.into_plan()),
                 // The draft was valid, so a refusal means that the state has changed since. After
@@ -281,7 +281,7 @@ impl ControlApi {
 fn check_accepted(risks: &[Risk], accepted: &[Risk]) -> Result<(), Error> {
     let known: BTreeSet<_> =
         accepted.iter().map(|risk| (risk.kind, &risk.service, &risk.subject)).collect();
-    // An older client returns a kind that it does not know as `Other`.
+    // A client returns a kind that it does not know as `Other`.
     let new = risks.iter().find(|risk| {
         let is_known_as = |kind| known.contains(&(kind, &risk.service, &risk.subject));
         !is_known_as(risk.kind) && !is_known_as(RiskKind::Other)

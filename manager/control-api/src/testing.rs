@@ -30,17 +30,11 @@ const THIS_MANAGER: u64 = 1;
 pub(crate) struct FakeMembership {
     unreachable: Mutex<BTreeSet<u64>>,
     members: Mutex<Vec<u64>>,
-    /// The Raft ID of the leader, if a test has moved the leadership away from this manager.
-    leader: Mutex<Option<u64>>,
 }
 
 impl FakeMembership {
     pub(crate) fn disconnect(&self, raft_id: u64) {
         self.unreachable.lock().insert(raft_id);
-    }
-
-    pub(crate) fn set_leader(&self, raft_id: u64) {
-        *self.leader.lock() = Some(raft_id);
     }
 }
 
@@ -50,7 +44,7 @@ impl MembershipStatus for FakeMembership {
         NodeId::from_number(THIS_MANAGER.into())
     }
     fn leader(&self) -> Option<u64> {
-        self.leader.lock().or(Some(THIS_MANAGER))
+        Some(THIS_MANAGER)
     }
     fn reachable(&self, raft_id: u64) -> bool {
         !self.unreachable.lock().contains(&raft_id)

@@ -8,7 +8,6 @@ use scheduler::{MoveRequest, Stops};
 use store::State;
 use types::NodeId;
 use types::change_plan::Objection;
-use types::feature_level::VOLUME_MOVE_LEVEL;
 use types::node::NodeState;
 use types::volume::is_valid_volume_name;
 use types::volume_move::{MoveReport, VolumeMove};
@@ -48,13 +47,11 @@ impl ControlApi {
         let request = self.move_request(volume, from, to)?;
         let id = self.new_move_id();
         let plan = || self.planned_move(&self.state(), request, id);
-        // A refused request must not raise the feature level.
         let planned_id = plan()?.id;
         if planned_id != id {
             // A stored move already does what is requested.
             return Ok(planned_id);
         }
-        self.require_level(VOLUME_MOVE_LEVEL).await?;
         // Concurrent requests conflict in the version of the cluster, and are checked again.
         self.change_cluster(|cluster| {
             let planned = plan()?;

@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use proto::dispatcher::{self as wire, assignment_change::Change, assignments::Kind};
 use store::State;
-use types::feature_level::{KEPT_ADDRESS_LEVEL, supports};
 use types::{NodeId, Task, TaskId, TaskState};
 
 use crate::content::{self, ContentDiff};
@@ -44,8 +43,7 @@ impl Assignments {
         held: Vec<Task>,
         contents: ContentDiff,
     ) -> wire::Assignments {
-        let tasks =
-            state.tasks_on_node(self.node).filter(|task| is_assigned(state, task, self.node));
+        let tasks = state.tasks_on_node(self.node).filter(|task| is_assigned(task, self.node));
         self.sent = tasks.map(|task| (task.id, task.clone())).collect();
         self.sent.extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
         let mut changes = contents.updates;
@@ -68,7 +66,7 @@ impl Assignments {
     ) -> Changes {
         let mut changes = contents.updates;
         for id in dirty {
-            let current = state.task(*id).filter(|task| is_assigned(state, task, self.node));
+            let current = state.task(*id).filter(|task| is_assigned(task, self.node));
             match (current, self.sent.get(id)) {
                 (Some(current), Some(sent)) if is_same_assignment(sent, current) => {
                     // Shares the store's copy instead of keeping an old one alive.
@@ -118,19 +116,8 @@ pub(crate) fn may_affect_node(old: &Task, new: &Task) -> bool {
 
 /// Whether the node must receive this task. Tasks of local containers are not sent, because the
 /// node runs those itself.
-fn is_assigned(state: &State, task: &Task, node: NodeId) -> bool {
-    task.node_id == Some(node)
-        && task.status.state >= TaskState::Assigned
-        && !task.is_local()
-        && !is_withheld(state, task, node)
-}
-
-/// A node of an earlier release would reject a task that waits for the addresses of its slot.
-fn is_withheld(state: &State, task: &Task, node: NodeId) -> bool {
-    task.status.state == TaskState::Assigned
-        && task.is_runnable()
-        && state.lacks_addresses(task)
-        && state.node(node).is_some_and(|node| !supports(node, KEPT_ADDRESS_LEVEL))
+fn is_assigned(task: &Task, node: NodeId) -> bool {
+    task.node_id == Some(node) && task.status.state >= TaskState::Assigned && !task.is_local()
 }
 
 /// Whether two versions of a task give the node the same work. The status is left out, so that the
@@ -148,7 +135,7 @@ fn is_same_assignment(old: &Task, new: &Task) -> bool {
         && (old.status.state == TaskState::Orphaned) == (new.status.state == TaskState::Orphaned)
 }
 
-/// Whether a task is a member is decided here, so that it also holds for those of an earlier release.
+/// Whether a task is a member is decided here, so that it also holds for those that already run.
 fn update_of(state: &State, task: &Task) -> wire::AssignmentChange {
     let mut message = proto::objects::Task::from(task);
     message.may_be_unhealthy = task.spec.rules().keeps_unhealthy_members()

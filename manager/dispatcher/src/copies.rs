@@ -41,7 +41,7 @@ pub(crate) enum Refusal {
     Undecided,
 }
 
-/// Whether the session may belong to another machine. Older daemons report no boot ID.
+/// Whether the session may belong to another machine. A daemon may be unable to read its boot ID.
 fn is_other_boot(session: Option<&BootId>, registration: Option<&BootId>) -> bool {
     session.zip(registration).is_some_and(|(old, new)| old != new)
 }

@@ -17,7 +17,6 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::net::IpAddr;
 
 use store::State;
-use types::feature_level::{IMAGE_COPIES_LEVEL, supports};
 use types::image_copies::{
     COPIES, CopyNeed, Holders, ImageCopy, NODE_COPIES_MAX, has_same_platform, is_available,
 };
@@ -145,7 +144,7 @@ impl<'a> Candidates<'a> {
     fn new(state: &'a State) -> Self {
         let mut candidates = Self::default();
         for node in state.nodes().map(|node| &**node) {
-            if is_available(node) && supports(node, IMAGE_COPIES_LEVEL) {
+            if is_available(node) && node.has_registered() {
                 candidates.ring_of(node).insert(hash(node.id), node);
             }
         }
@@ -239,7 +238,7 @@ fn is_drained(node: &Node) -> bool {
 
 /// The nodes from which `node` can get the image or, if it has the image, more signatures of it.
 fn sources_for(state: &State, holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
-    if !is_available(node) || !supports(node, IMAGE_COPIES_LEVEL) {
+    if !is_available(node) || !node.has_registered() {
         return vec![];
     }
     let Holders(images_by_node) = holders;

@@ -8,7 +8,7 @@ use proto::dispatcher as wire;
 use store::State;
 use tokio::time::Instant;
 use types::NodeId;
-use types::route::{FailingRoute, RequestFailure};
+use types::route::FailingRoute;
 
 /// A node repeats its report every ten seconds, unless it is lost or no longer serves routes.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(25);
@@ -24,12 +24,9 @@ impl FailingRoutes {
             return;
         }
         // Invalid entries are skipped.
-        let routes =
-            message.routes.into_iter().chain(message.relayed).flat_map(FailingRoute::try_from);
-        let counts =
-            |route: &FailingRoute| route.failure != RequestFailure::Refused && exists(state, route);
+        let routes = message.into_routes().flatten().filter(|route| exists(state, route));
         // A route can have errors, and a load balancer that is not trusted.
-        let known = routes.filter(counts).take(2 * state.routes().count());
+        let known = routes.take(2 * state.routes().count());
         self.0.lock().insert(node, (Instant::now(), known.collect()));
     }
 
@@ -70,6 +67,7 @@ fn sums<'a>(reports: impl Iterator<Item = &'a FailingRoute>) -> Vec<FailingRoute
 mod tests {
     use store::{Action, Transaction};
     use types::network::NetworkSpec;
+    use types::route::RequestFailure;
     use types::{Meta, Network, NetworkId, NodeRole, ServiceId, Timestamp, Version, testing};
 
     use super::*;
@@ -111,13 +109,10 @@ mod tests {
         reports.record(&state, NodeId::from_number(1), wire::FailingRoutes::default());
         assert_eq!(reports.current(&state), [failing("web.test", 10)]);
 
-        // A load balancer is not added to the errors, and 0.4.0 does not see it.
-        let with = |failure| FailingRoute { failure, ..failing("web.test", 7) };
-        let relayed = with(RequestFailure::UntrustedRelay([10, 0, 0, 9].into()));
-        let message =
-            wire::FailingRoutes::from(&[with(RequestFailure::Refused), relayed.clone()][..]);
-        assert_eq!((message.routes.len(), message.relayed.len()), (1, 1));
-        reports.record(&state, NodeId::from_number(1), message);
+        // A load balancer is not added to the errors.
+        let failure = RequestFailure::UntrustedRelay([10, 0, 0, 9].into());
+        let relayed = FailingRoute { failure, ..failing("web.test", 7) };
+        reports.record(&state, NodeId::from_number(1), std::slice::from_ref(&relayed).into());
         assert_eq!(reports.current(&state), [failing("web.test", 10), relayed]);
         tokio::time::advance(REPORT_AGE_MAX).await;
         assert_eq!(reports.current(&state), []);

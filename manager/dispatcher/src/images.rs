@@ -213,9 +213,6 @@ fn seal_logins(
     for login in logins {
         let Some(json) = login.json_for(image) else { continue };
         let sealed = seal_key.seal(&RegistryLogin::task_context(task), json.to_vec().into())?;
-        if response.credentials.is_empty() {
-            response.credentials.clone_from(&sealed);
-        }
         match login.owner {
             LoginOwner::User | LoginOwner::Service => response.service_login = sealed,
             LoginOwner::Swarm => response.swarm_login = sealed,

@@ -11,12 +11,11 @@ use proto::dispatcher::{self as wire, manager_message};
 use store::{Action, AddressOwner, ObjectId, ProposeError, RefusalReason, State};
 use tokio::sync::mpsc;
 use tonic::Status;
-use types::feature_level::{LOCAL_CONTAINER_LEVEL, unsupporting_manager};
 use types::local::{ConnectedContainer, ContainerAttachments, NetworkEndpoint};
 use types::network::NetworkAttachment;
 use types::{
-    Cluster, Labels, Meta, Network, NetworkId, NodeId, ServiceId, Task, TaskId, TaskState,
-    TaskStatus, Version,
+    Labels, Meta, Network, NetworkId, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus,
+    Version,
 };
 
 use crate::leadership::Leadership;
@@ -175,10 +174,7 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<S
         Some(task) => actions.push(Action::Update(
             Task { service_name: container.name.clone(), ..Task::clone(task) }.into(),
         )),
-        None => {
-            actions.extend(raise_level(state)?);
-            actions.push(Action::Create(new_task(node, container).into()));
-        }
+        None => actions.push(Action::Create(new_task(node, container).into())),
     }
     let attachments = stored.map_or(&[][..], |task| &task.attachments);
     let mut kept = vec![];
@@ -246,23 +242,6 @@ fn find_network<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> 
         (Some(network), None) => Ok(network),
         _ => Err(format!("network {key} not found")),
     }
-}
-
-/// The action that raises the feature level of the cluster, if that is necessary. Managers with an
-/// older daemon would remove tasks without a service.
-fn raise_level(state: &State) -> Result<Option<Action>, String> {
-    let cluster = state.cluster().filter(|cluster| cluster.feature_level < LOCAL_CONTAINER_LEVEL);
-    let Some(cluster) = cluster else { return Ok(None) };
-    let nodes = state.nodes().map(Arc::as_ref);
-    if let Some(manager) = unsupporting_manager(nodes, LOCAL_CONTAINER_LEVEL) {
-        return Err(format!(
-            "manager {} has an earlier version, which does not support containers without a service on \
-             networks of the swarm: upgrade it",
-            manager.hostname()
-        ));
-    }
-    let raised = Cluster { feature_level: LOCAL_CONTAINER_LEVEL, ..Cluster::clone(cluster) };
-    Ok(Some(Action::Update(raised.into())))
 }
 
 /// The task that represents a local container in the store.

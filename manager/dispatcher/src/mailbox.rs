@@ -64,7 +64,7 @@ impl Dirty {
 /// Mailbox of a session, which can also end the session.
 #[derive(Debug)]
 pub(crate) struct Mailbox {
-    /// The boot of the machine in which the session was opened. Older daemons report none.
+    /// The boot of the machine in which the session was opened, if the daemon could read its ID.
     pub(crate) boot_id: Option<BootId>,
     presence: Notify,
     dirty: Mutex<Dirty>,

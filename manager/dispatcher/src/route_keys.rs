@@ -7,7 +7,6 @@ use proto::dispatcher as wire;
 use seal::{Plain, SealKey, StoreKey};
 use store::{Change, Object, State};
 use types::certificate::key_context;
-use types::feature_level::ROUTE_LEVEL;
 use types::route::{PAGE_BYTES_MAX, Route, page_key, passwords_key};
 use types::secret::ContentKey;
 use types::service::labels::ROUTE;
@@ -44,9 +43,8 @@ impl SentRouteKeys {
         node: NodeId,
         seal_key: Option<&SealKey>,
     ) -> Vec<wire::RouteKeys> {
-        // A cluster below this level has no routes, and an agent without a key can decrypt nothing.
-        let cluster = state.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL);
-        let (Some(cluster), Some(seal_key)) = (cluster, seal_key) else { return vec![] };
+        // An agent without a key can decrypt nothing.
+        let (Some(cluster), Some(seal_key)) = (state.cluster(), seal_key) else { return vec![] };
         let has_proxy = state.node(node).is_some_and(|node| cluster.has_proxy(node));
         let files: BTreeMap<_, _> = if has_proxy {
             state.routes().flat_map(|(route, _)| files_of(state, route)).collect()
@@ -89,7 +87,7 @@ impl File<'_> {
             }
             None => Plain::new(self.data.to_vec()),
         };
-        Ok(text_file::decode(&plain).map_or(plain, |text| Plain::new(text.into_bytes())))
+        Ok(Plain::new(text_file::decode(&plain).into_owned().into_bytes()))
     }
 }
 

@@ -78,6 +78,7 @@ impl Rpc for Dispatcher {
                 return Err(leadership.copies.refuse(node, &report.hostname, addr));
             }
         };
+        check_level(&leadership, &registration.description)?;
         let admission = copies::admit(&leadership, node, registration.boot_id.as_ref()).await;
         admission.map_err(|refusal| match refusal {
             Refusal::Copy => {
@@ -135,7 +136,7 @@ enum FirstMessage {
 }
 
 struct Registration {
-    /// `None` from older daemons.
+    /// `None` if the kernel has not provided one.
     boot_id: Option<BootId>,
     description: NodeDescription,
     /// Public key with which secrets are encrypted for the agent; without one it receives none.
@@ -179,6 +180,18 @@ async fn read_first_message(
     }
 }
 
+/// Refuses a node that has missed an upgrade, so that no other code has to check its version.
+fn check_level(leadership: &Leadership, description: &NodeDescription) -> Result<(), Status> {
+    let state = leadership.store.state();
+    if state.cluster().is_none_or(|cluster| description.feature_level >= cluster.feature_level) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "this node is too old for the features that the swarm uses: upgrade it with `swarmctl node \
+         add ssh://USER@HOST`",
+    ))
+}
+
 fn register(
     leadership: &Leadership,
     node: NodeId,
@@ -217,12 +230,6 @@ async fn mark_ready(
     let Registration { mut description, own_addresses, running, boot_id, .. } = registration;
     let state = leadership.store.state();
     let stored = state.node(node).ok_or_else(|| not_registered(node))?;
-    let network = state.cluster().map(|cluster| &cluster.spec.network);
-    if let Some(feature) = network.and_then(|network| network.beyond(description.feature_level)) {
-        let problem =
-            format!("this swarm uses {feature}, which needs a newer version: upgrade this node");
-        return Err(Status::failed_precondition(problem));
-    }
     let dropped = wireguard_keys::keep_own_keys(&mut description, node, &state);
     if dropped > 0 {
         tracing::warn!(%node, foreign_keys = dropped, "dropped WireGuard keys of other nodes");

@@ -130,8 +130,6 @@ impl HeldStops {
 /// confirmation is outstanding; later holds are queued for the next.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    /// Set by the confirmation with which newer agents start a session. Others delay no stop.
-    is_supported: bool,
     /// The time of the outstanding request, and the holds that its confirmation drops.
     requested: Option<(Instant, Vec<Hold>)>,
     queued: Vec<Hold>,
@@ -143,13 +141,12 @@ impl Confirmations {
     pub(crate) fn add(&mut self, holds: Vec<Hold>, now: Instant) {
         let requested = self.requested.as_ref();
         let is_late = requested.is_some_and(|(since, _)| now >= *since + CONFIRMATION_TIMEOUT);
-        if self.is_supported && !is_late {
+        if !is_late {
             self.queued.extend(holds);
         }
     }
 
     pub(crate) fn confirm(&mut self) {
-        self.is_supported = true;
         self.requested = None;
     }
 

@@ -20,10 +20,10 @@ use proto::events::WatchResponse;
 use seal::{StoreKey, Zeroizing};
 use types::{Event, EventIndex, EventQuery, Timestamp};
 
+use crate::migrate;
 use crate::segments::Series;
 use crate::unwritten::{
-    AUDIT_SERIES, LOSS_COUNT, ORDINARY_SERIES, Unwritten, loss_report, loss_reports_before,
-    series_of,
+    AUDIT_SERIES, ORDINARY_SERIES, Unwritten, loss_report, loss_reports_before, series_of,
 };
 
 /// Version of the files.
@@ -39,7 +39,6 @@ const ZEROS_MIN: usize = 8;
 
 // Causes in loss reports.
 const TOO_SLOW: &str = "they arrived faster than this manager could store them";
-const NOT_STORED: &str = "this manager failed to store them";
 const DAMAGED: &str = "a file with events on this manager is damaged";
 
 /// Where a manager keeps events.
@@ -311,16 +310,8 @@ fn read_file(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
         let message = WatchResponse::decode(&block[..])?;
         let decoded = message.events.iter().map(|event| decode_event(event));
         let events: Vec<Event> = decoded.collect::<Result<_, _>>().map_err(io::Error::other)?;
-        // Older daemons have only stored the number of lost events, of both series together.
-        if let Some(first) = events.first()
-            && message.missed > 0
-        {
-            for series_index in [ORDINARY_SERIES, AUDIT_SERIES] {
-                let report = loss_report(series_index, first.index, first.time, NOT_STORED);
-                all.push(recorded(report.with(LOSS_COUNT, message.missed)));
-            }
-        }
-        all.extend(events.into_iter().map(recorded));
+        let reports = migrate::loss_reports(message.missed, &events);
+        all.extend(reports.into_iter().chain(events).map(recorded));
     }
     Ok(all)
 }

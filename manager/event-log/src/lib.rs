@@ -14,6 +14,7 @@ mod changes;
 mod files;
 mod history;
 mod log;
+mod migrate;
 mod segments;
 mod unwritten;
 mod writer;

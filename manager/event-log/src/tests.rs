@@ -213,7 +213,7 @@ async fn failed_writes_are_repeated_also_after_a_restart() {
         write(&log).await;
         std::fs::remove_dir(obstacle).unwrap();
         if is_restarted {
-            // Older daemons leave empty files on a full disk.
+            // Stored logs can have empty files from a full disk.
             std::fs::write(dir.path().join("events/audit-00000000-3.1"), "").unwrap();
             log = open(dir.path(), OLD_KEY);
         }

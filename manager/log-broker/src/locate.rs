@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use store::State;
-use types::feature_level::{KEPT_LOGS_LEVEL, supports};
 use types::logs::LogSelector;
 use types::{Node, NodeId, TaskId, TaskState};
 
@@ -32,5 +31,5 @@ pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>
 /// The nodes that can have kept the logs of removed tasks. The managers no longer know where such
 /// tasks ran.
 pub(crate) fn keeping_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
-    state.nodes().filter(|node| supports(node, KEPT_LOGS_LEVEL))
+    state.nodes().filter(|node| node.has_registered())
 }

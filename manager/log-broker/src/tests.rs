@@ -202,14 +202,12 @@ fn task(number: u128, node: Option<u128>) -> Task {
 #[tokio::test]
 async fn removed_tasks_are_requested_from_all_nodes_that_can_answer() {
     let mut fixture = Fixture::new(&[]).await;
-    // Only the first node has a task. The third is lost, and the fourth has an earlier release.
+    // Only the first node has a task. The third is lost, and the fourth has never registered.
     let [ready, down] = [NodeState::Ready, NodeState::Down];
-    for (number, state, level) in [(1, ready, 13), (2, ready, 13), (3, down, 13), (4, ready, 12)] {
+    for (number, state) in [(1, ready), (2, ready), (3, down), (4, NodeState::Unknown)] {
         let mut node = types::testing::node(number);
         node.status.state = state;
-        let description = node.description.get_or_insert_default();
-        description.feature_level = level;
-        description.hostname = format!("n{number}");
+        node.description.take_if(|_| number == 4);
         fixture.proposer.propose(vec![Action::Create(node.into())]).await.unwrap();
     }
     fixture.create(task(1, Some(1))).await;
@@ -307,7 +305,7 @@ async fn existing_lines_are_in_the_order_of_time() {
     }
 }
 
-/// A node with an older daemon is silent, because it does not report that it has caught up.
+/// A silent node does not report that it has caught up.
 #[tokio::test(start_paused = true)]
 async fn silent_node_does_not_hide_the_lines_of_others() {
     let tasks = [task(1, Some(1)), task(2, Some(2))];

@@ -19,7 +19,7 @@ impl Webhook {
     /// Reads the content of a secret.
     pub fn parse(content: &[u8]) -> Result<Self, &'static str> {
         let invalid = "it must contain one URL that starts with https:// or http://";
-        let text = types::text_file::decode(content).map_err(|_| invalid)?;
+        let text = types::text_file::read(content).map_err(|_| invalid)?;
         let url: Uri = text.trim().parse().map_err(|_| invalid)?;
         let authority = url.authority().ok_or(invalid)?;
         if !matches!(url.scheme_str(), Some("https" | "http")) || authority.host().is_empty() {

@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 
 use store::{Action, ObjectId, State};
 use types::constraint::all_match;
-use types::feature_level::RUNNING_TASKS_LEVEL;
 use types::node::{Availability, NodeState};
 use types::service::ServiceMode;
 use types::volume_move::MovePhase;
@@ -56,9 +55,6 @@ pub fn reinstate(
 
 /// Stops the tasks that have a stand-in, and that the node no longer runs.
 fn give_up_lost_tasks(state: &State, node: &Node, running: &BTreeSet<TaskId>) -> Vec<Vec<Action>> {
-    if node.description.as_ref().is_none_or(|node| node.feature_level < RUNNING_TASKS_LEVEL) {
-        return vec![];
-    }
     let has_stand_in = |old: &Task| {
         let mut in_slot = state.tasks_in_slot(old.service_id, old.slot);
         old.slot != 0 && in_slot.any(|task| task.is_runnable() && task.node_id != old.node_id)

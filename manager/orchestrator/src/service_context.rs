@@ -59,9 +59,7 @@ impl<'s> ServiceContext<'s> {
 
     /// The current spec for new tasks.
     pub(crate) fn task_template(&self) -> TaskTemplate {
-        // Without a cluster, no optional feature is used.
-        let feature_level = self.state.cluster().map_or(0, |cluster| cluster.feature_level);
-        TaskTemplate::of_service(self.service, feature_level).among_stack(self.state, self.service)
+        TaskTemplate::of_service(self.service).among_stack(self.state, self.service)
     }
 
     /// The spec for the replacement of a task. An outdated task keeps its own spec, because only

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use store::{Action, State};
 use types::deployment::{Outcome, Working};
-use types::feature_level::SERVICE_LABELS_LEVEL;
 use types::id::RandomSource;
 use types::route::Route;
 use types::service::ServiceMode;
@@ -63,12 +62,9 @@ pub(crate) struct TaskTemplate {
 }
 
 impl TaskTemplate {
-    pub(crate) fn of_service(service: &Service, feature_level: u32) -> Self {
+    pub(crate) fn of_service(service: &Service) -> Self {
         let spec = &service.spec;
-        // Below this feature level, some managers cannot store service labels in a task.
-        let needs_labels = !spec.labels.is_empty()
-            && feature_level >= SERVICE_LABELS_LEVEL
-            && spec.task.may_use_service_labels();
+        let needs_labels = !spec.labels.is_empty() && spec.task.may_use_service_labels();
         let routes = spec.task_routes();
         // Only the tasks of a version that has not worked yet must prove that they listen. If no
         // version has worked, that is only checked in an update, and not for a new service.
@@ -249,7 +245,7 @@ mod tests {
         ended.status.state = TaskState::Failed;
         ended.status.applied_at = Timestamp::from_secs(600);
         let count =
-            |service: &Service| TaskTemplate::of_service(service, 0).after(&ended).quick_failures;
+            |service: &Service| TaskTemplate::of_service(service).after(&ended).quick_failures;
         assert_eq!(count(&service), 3);
         service.rollout = Some(service.rollout().succeeded());
         assert_eq!(count(&service), 0);
@@ -270,7 +266,7 @@ mod tests {
             service.rollout = Some(Rollout { working, ..Rollout::default() });
             service.update_status =
                 update.map(|state| UpdateStatus { state, ..UpdateStatus::default() });
-            let template = TaskTemplate::of_service(&service, 0);
+            let template = TaskTemplate::of_service(&service);
             assert_eq!(template.start_period_min, expected, "{rules:?} {working:?} {update:?}");
         }
     }

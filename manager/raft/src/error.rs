@@ -185,10 +185,7 @@ mod tests {
             Error::QuorumLoss { id, reachable: 1, quorum: 2 },
             Error::Unreachable { addr: "m3:2377".to_owned(), reason: "refused".to_owned() },
         ] {
-            let received = |refusal| Error::from_refusal(refusal, id).to_string();
-            assert_eq!(received(error.to_refusal()), error.to_string());
-            let of_older_member = pb::Refusal { values: None, ..error.to_refusal() };
-            assert_eq!(received(of_older_member), format!("rejected by the leader: {error}"));
+            assert_eq!(Error::from_refusal(error.to_refusal(), id).to_string(), error.to_string());
         }
     }
 }

@@ -64,8 +64,27 @@ enum Trigger {
     Placement,
     MoreReplicas,
     SecondReplica,
-    /// The harm needs no further update. The text distinguishes the causes.
-    None(&'static str),
+    /// The harm needs no further update.
+    None(Standing),
+}
+
+/// The cause of a hazard that no update sets off, and which is therefore only reported once.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    /// The service has the order start-first, and writes to a bind mount.
+    StartFirst,
+    /// The runs of a job can overlap.
+    OverlappingRuns,
+    /// Another service writes to the same source.
+    OtherService,
+    /// A local container writes to the same volume.
+    LocalContainer,
+    /// Two volumes lead to the same data.
+    Twin,
+    /// An existing volume has other driver options than its mount declares.
+    OtherOptions,
+    /// Only a label selects the nodes for a bind mount.
+    LabeledNodes,
 }
 
 /// Why tasks end although their services get no new spec.

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use store::State;
 use types::container_spec::Mount;
 use types::deployer::Confinement;
-use types::feature_level::{COMPOSE_LEVEL, supports};
 use types::node::NodeImage;
 use types::stack::STACK_LABEL;
 use types::volume_layout::{DataPaths, Layout};
@@ -175,8 +174,7 @@ impl<'s> Table<'s> {
     pub(crate) fn image_of(&self, service: &Service) -> Option<DataPaths> {
         let key = image_key(&service.spec.task.container)?;
         let on_nodes = || {
-            let reporting = self.state.nodes().filter(|node| supports(node, COMPOSE_LEVEL));
-            let mut images: Vec<_> = reporting.flat_map(|node| node.images()).collect();
+            let mut images: Vec<_> = self.state.nodes().flat_map(|node| node.images()).collect();
             // A node omits the paths if its description has no room for them, and the last entry wins.
             images.sort_by_key(|image| image.volumes.len() + image.data_variables.len());
             let entries = images

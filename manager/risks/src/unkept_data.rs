@@ -6,12 +6,13 @@ use std::path::Path;
 use types::Service;
 use types::constraint::Constraint;
 use types::container_spec::MountKind;
+use types::node::NodeVolume;
 use types::risk::Risk;
 use types::risk::RiskKind::UnkeptData;
 use types::stack::STACK_LABEL;
 
 use crate::row::{Row, is_named_volume};
-use crate::{Hazard, Table, Trigger, abbreviated, admits, risk};
+use crate::{Hazard, Standing, Table, Trigger, abbreviated, admits, risk};
 
 /// Why the next task lacks the files at a path.
 enum Cause {
@@ -130,40 +131,59 @@ pub(crate) fn deleted<'s>(table: &Table<'s>, service: &'s Service) -> Vec<Risk> 
     risks.collect()
 }
 
+/// The kind of volume that a mount expects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    /// It is meant to have options that its mount omits.
+    External,
+    Directory,
+    Tmpfs,
+}
+
+impl Expected {
+    fn of(row: &Row<'_>) -> Option<Self> {
+        let options = &row.mount.volume;
+        if row.is_written() && !row.is_bind() && options.driver_config.is_directory() {
+            let is_of_stack = options.labels.contains_key(STACK_LABEL);
+            return Some(if is_of_stack { Self::Directory } else { Self::External });
+        }
+        (is_named_volume(row.mount) && options.driver_config.is_tmpfs()).then_some(Self::Tmpfs)
+    }
+
+    /// A tmpfs also counts as shared.
+    fn differs_from(self, volume: &NodeVolume) -> bool {
+        match self {
+            Self::External => volume.is_tmpfs,
+            Self::Directory => volume.is_shared,
+            Self::Tmpfs => !volume.is_shared,
+        }
+    }
+}
+
 /// An existing volume keeps its driver options, whatever a mount declares.
 fn other_options(row: &Row<'_>) -> Option<Hazard> {
-    let options = &row.mount.volume;
-    let is_plain = row.is_written() && !row.is_bind() && options.driver_config.is_directory();
-    // An external volume lacks the label, and is meant to have options that its mount omits.
-    let is_external = is_plain && !options.labels.contains_key(STACK_LABEL);
-    let (declared, actual, remedy) = if is_external {
-        (
+    let expected = Expected::of(row)?;
+    let (declared, actual, remedy) = match expected {
+        Expected::External => (
             "lasting",
             "the options of a tmpfs",
             "a tmpfs loses its files with each task, so use a new volume name if you need them",
-        )
-    } else if is_plain {
-        (
+        ),
+        Expected::Directory => (
             "a plain directory",
             "the options of a tmpfs or of shared storage",
             "a tmpfs loses its files with each task, so save them and use a new volume name; \
              declare shared storage as external",
-        )
-    } else if is_named_volume(row.mount) && options.driver_config.is_tmpfs() {
-        (
+        ),
+        Expected::Tmpfs => (
             "a tmpfs",
             "lasting data, which the next task may not have",
             "remove the driver options, or give the tmpfs another name",
-        )
-    } else {
-        return None;
+        ),
     };
     let past = row.past().iter().find(|past| {
-        // A tmpfs also counts as shared.
-        let differs = past.volume.is_some_and(|volume| {
-            if is_external { volume.is_tmpfs } else { volume.is_shared == is_plain }
-        });
-        differs && admits(row.service, past.node)
+        past.volume.is_some_and(|volume| expected.differs_from(volume))
+            && admits(row.service, past.node)
     })?;
     let problem = format!(
         "service {} declares {row} as {declared}, but on node {} it has {actual}",
@@ -171,7 +191,11 @@ fn other_options(row: &Row<'_>) -> Option<Hazard> {
         past.node.hostname()
     );
     let risk = row.risk(UnkeptData, problem, remedy);
-    Some(Hazard { trigger: Trigger::None("options"), risk, lasts: !is_external })
+    Some(Hazard {
+        trigger: Trigger::None(Standing::OtherOptions),
+        risk,
+        lasts: expected != Expected::External,
+    })
 }
 
 /// Unlike with a volume, the scheduler does not return a task to the node of its bind mount.
@@ -195,6 +219,6 @@ pub(crate) fn untied_bind_mount<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<
     // With a label, users select the nodes that have a network file system at this path.
     let lasts = !spec.task.placement.constraints.iter().any(Constraint::requires_label);
     // The service may be older than the second node, so that no earlier write has warned.
-    let trigger = if lasts { Trigger::Placement } else { Trigger::None("label") };
+    let trigger = if lasts { Trigger::Placement } else { Trigger::None(Standing::LabeledNodes) };
     Some(Hazard { trigger, risk: row.risk(UnkeptData, problem, &remedy), lasts })
 }

@@ -8,7 +8,6 @@ use types::backup::{
     BackupOrder, BackupRecord, BackupView, Backups, Lease, Release, Repository, RestoreKind,
     Subject, bound_paths,
 };
-use types::feature_level::{BACKUP_PATHS_LEVEL, RESTORE_TEST_LEVEL, supports};
 use types::node::NodeState;
 use types::service::labels::BACKUP_COMMAND;
 use types::stack::STACK_LABEL;
@@ -26,13 +25,6 @@ pub fn excludes_all(spec: &ServiceSpec) -> bool {
     spec.savable_paths().next().is_some()
         && saved_mounts(&spec.task).next().is_none()
         && spec.saved_paths().is_empty()
-}
-
-/// The paths that a node saves for a slot. A node of an earlier release saves none.
-fn saved_paths(state: &State, subject: Subject, node: NodeId) -> BTreeSet<String> {
-    let can_save = state.node(node).is_some_and(|node| supports(node, BACKUP_PATHS_LEVEL));
-    let service = subject.service.and_then(|id| state.service(id)).filter(|_| can_save);
-    service.map(|service| service.spec.saved_paths()).unwrap_or_default()
 }
 
 /// The latest task of a slot that meets a condition.
@@ -61,12 +53,6 @@ pub(crate) fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready
 }
 
-/// Whether a node can test restores and save stopped volumes, and each manager can store its results.
-pub(crate) fn has_test_level(state: &State, node: &Node) -> bool {
-    supports(node, RESTORE_TEST_LEVEL)
-        && state.managers().all(|manager| supports(manager, RESTORE_TEST_LEVEL))
-}
-
 /// The valid copy of a slot's volumes, while it can be saved.
 #[derive(Clone, Debug)]
 pub struct Source {
@@ -84,7 +70,8 @@ fn source(state: &State, record: &BackupRecord) -> Option<Source> {
     };
     let node = task.node_id?;
     let volumes = saved_volumes(task);
-    let mut paths = saved_paths(state, record.subject, node);
+    let service = record.subject.service.and_then(|id| state.service(id));
+    let mut paths = service.map(|service| service.spec.saved_paths()).unwrap_or_default();
     paths.retain(|path| bound_paths(&task.spec.container).any(|bound| bound == *path));
     let since = task.meta.created_at;
     (!volumes.is_empty() || !paths.is_empty()).then_some(Source {
@@ -108,7 +95,7 @@ pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
     let mut volumes = saved_volumes(&model.next_task(service, subject.slot));
     let of_paths = || model.path_holder(subject, service.spec.saved_paths().first()?);
     let node = volumes.iter().find_map(|name| model.holder(subject, name)).or_else(of_paths)?;
-    let mut paths = saved_paths(state, subject, node);
+    let mut paths = service.spec.saved_paths();
     paths.retain(|path| model.path_holder(subject, path) == Some(node));
     // A volume that was added to the stopped service does not exist yet.
     let saved = state.backup_record(subject).map(|record| &record.result.volumes);
@@ -121,7 +108,7 @@ pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
     });
     let is_present = !(volumes.is_empty() && paths.is_empty())
         && volumes.iter().all(|name| model.state(name, node) == VolumeState::Present);
-    (is_present && !is_taken && has_test_level(state, state.node(node)?)).then_some(Source {
+    (is_present && !is_taken && state.node(node).is_some()).then_some(Source {
         node,
         volumes,
         paths,
@@ -139,7 +126,7 @@ pub fn views(state: &State) -> Vec<BackupView> {
         let mut view =
             BackupView { record: record.clone(), is_running: true, ..BackupView::default() };
         view.test_node = record.test.node.map(|id| hostname(state, id)).unwrap_or_default();
-        // Clients of earlier releases only know this error.
+        // `backup run` fails on this error, and a damaged repository must not count as a success.
         let result = &mut view.record.result;
         if result.error.is_empty() && result.health.damage.is_some() {
             result.error = result.health.problem().unwrap_or_default();

@@ -16,7 +16,7 @@ use types::stack::STACK_LABEL;
 use types::{Node, NodeId, Service, ServiceId, Task};
 use volumes::{Bond, Group, Placement, Volumes, has_volumes, runs_on_one_node};
 
-use crate::filter::{Requirements, is_ready, trusted_keys};
+use crate::filter::{Requirements, is_ready};
 use crate::load::{Loads, PlannedNode, fixed_host_ports};
 
 /// Maximum number of volumes that the reason of a waiting member names.
@@ -275,8 +275,7 @@ impl Survey<'_, '_> {
         let has_ready_node = nodes.iter().any(|node| is_ready(node));
         for member in members {
             let spec = &member.spec.task;
-            let requirements = Requirements::new(member.id, spec, &[])
-                .with_trusted_keys(trusted_keys(self.state), spec);
+            let requirements = Requirements::new(member.id, spec, &[]);
             nodes.retain(|node| requirements.suits(node));
         }
         let has_suitable_node = !nodes.is_empty() || is_node_removed;

@@ -10,7 +10,7 @@ use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
 use volumes::{Bond, Placement, Volumes, has_volumes};
 
 use crate::failures::Failures;
-use crate::filter::{RejectionCounts, Requirements, trusted_keys};
+use crate::filter::{RejectionCounts, Requirements};
 use crate::groups::{Demand, Groups};
 use crate::load::{Loads, PlannedNode};
 use crate::memory::Memory;
@@ -116,9 +116,7 @@ impl<'a> Pass<'a> {
     /// Assigns the tasks of a batch, or stores why they wait.
     pub(crate) fn decide(&mut self, key: BatchKey, batch: &'a Batch) -> Retry {
         let Some(oldest) = batch.tasks().next() else { return Retry::AfterChange };
-        let requirements = Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports)
-            .with_trusted_keys(trusted_keys(self.state), &oldest.spec)
-            .with_attachments(oldest);
+        let requirements = Requirements::new(oldest.service_id, &oldest.spec, &oldest.host_ports);
         let count_before = self.assignments.len();
         // A task of another service or slot may still have to release a volume.
         let wait_reason = if let Some(obstacle) = self.volumes.leaving_user(oldest) {
@@ -132,7 +130,7 @@ impl<'a> Pass<'a> {
                 Tie::Free => self.place(batch, oldest, requirements, placement, None),
                 Tie::To(nodes) => self.place(batch, oldest, requirements, placement, Some(&nodes)),
                 Tie::Soon => return Retry::AfterChange,
-                Tie::Blocked(reason) => Some(reason),
+                Tie::Blocked { sidecar, problem } => Some(problem.describe(sidecar)),
             }
         };
         let placed_count = self.assignments.len() - count_before;

@@ -16,7 +16,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State, without_delaying_raft};
-use types::feature_level::RELEASE_LEVEL;
 use types::node::NodeState;
 use types::rebalance::{Rebalancing, TaskMove};
 use types::update::UpdateOrder;
@@ -103,11 +102,7 @@ impl Planner for Rebalancer {
             *since = now.min(*since);
         }
         let mut plan = Plan::default();
-        // An older daemon accepts the label for automatic rebalancing, so a service can have it
-        // although the feature level of the cluster is too low to store moves.
-        if self.services.is_empty()
-            || state.cluster().is_some_and(|cluster| cluster.feature_level < RELEASE_LEVEL)
-        {
+        if self.services.is_empty() {
             return plan;
         }
         if std::mem::take(&mut self.has_changed) {

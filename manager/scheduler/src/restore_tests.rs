@@ -9,7 +9,7 @@ use types::id::RandomSource;
 use types::node::Availability;
 use types::{Node, NodeId, NodeRole, Timestamp};
 
-use crate::backups::{has_test_level, is_ready};
+use crate::backups::is_ready;
 
 /// Schedules the test of a record, and gives it to a node when it is due.
 pub(crate) fn advance(
@@ -23,7 +23,7 @@ pub(crate) fn advance(
         return;
     }
     let test = &mut record.test;
-    // The backups of an earlier release have no date, and must not all be downloaded at once.
+    // Backups that were stored without a date must not all be downloaded at once.
     if !test.due_at.is_set() || test.due_at.since(now) > TEST_PERIOD + DAY {
         let share = f64::from(u128::from_be_bytes(random.bytes()) as u32) / f64::from(u32::MAX);
         test.due_at = now.plus(TEST_PERIOD.mul_f64(share));
@@ -55,9 +55,7 @@ pub fn tester(state: &State, record: &BackupRecord) -> Option<NodeId> {
     let test = &record.test;
     // Nodes take turns, but the success of one must not hide that another cannot restore.
     let preferred = test.running_on.or(test.node.filter(|_| test.failure.is_some()));
-    let suitable = state
-        .nodes()
-        .filter(|node| is_ready(node) && is_permitted(node) && has_test_level(state, node));
+    let suitable = state.nodes().filter(|node| is_ready(node) && is_permitted(node));
     let best = suitable.min_by_key(|node| {
         (Some(node.id) != preferred, is_own(node), Some(node.id) <= test.node, node.id)
     });

@@ -14,22 +14,47 @@ use crate::filter::{RejectionCounts, Requirements};
 use crate::load::{Loads, PlannedNode};
 
 /// The demand of a sidecar on a task, or of its guests on a sidecar.
-pub(crate) enum Tie {
+pub(crate) enum Tie<'t> {
     Free,
     To(BTreeSet<NodeId>),
     /// The sidecar is about to get its node.
     Soon,
-    /// The reason why the task waits.
-    Blocked(String),
+    /// The task waits for the service with this name.
+    Blocked {
+        sidecar: &'t str,
+        problem: SidecarProblem,
+    },
+}
+
+/// Why a task cannot join its sidecar.
+#[derive(Clone, Copy)]
+pub(crate) enum SidecarProblem {
+    Missing,
+    WithoutNode,
+    /// Its node lacks the data of the task.
+    AwayFromData,
+}
+
+impl SidecarProblem {
+    pub(crate) fn describe(self, sidecar: &str) -> String {
+        match self {
+            Self::Missing => format!("its sidecar {sidecar} does not exist: deploy it again"),
+            Self::WithoutNode => format!("waiting for its sidecar {sidecar}, which has no node"),
+            Self::AwayFromData => format!(
+                "its sidecar {sidecar} runs on a node without its data: run `swarmctl service \
+                 update --force {sidecar}`, or move the volumes of both to one node"
+            ),
+        }
+    }
 }
 
 /// `own` is the placement that the task has by its data.
-pub(crate) fn tie<'s>(
+pub(crate) fn tie<'s, 't>(
     state: &'s State,
     volumes: &Volumes<'s>,
-    task: &Task,
+    task: &'t Task,
     own: Option<&Placement>,
-) -> Tie {
+) -> Tie<'t> {
     let Some(service) = state.service(task.service_id) else { return Tie::Free };
     let Some(name) = task.spec.sidecar() else {
         if own.is_some() || !task.spec.is_sidecar() {
@@ -44,25 +69,23 @@ pub(crate) fn tie<'s>(
     if own.is_some_and(|own| own.nodes.is_empty()) {
         return Tie::Free;
     }
-    let sidecar = volumes.sidecar(service, name);
-    let all = sidecar.into_iter().flat_map(|sidecar| state.tasks_of_service(sidecar.id));
+    let blocked = |problem| Tie::Blocked { sidecar: name, problem };
+    let Some(sidecar) = volumes.sidecar(service, name) else {
+        return blocked(SidecarProblem::Missing);
+    };
+    let all = state.tasks_of_service(sidecar.id);
     let tasks: Vec<_> =
         all.filter(|other| other.is_runnable() && !other.status.state.is_terminal()).collect();
     let assigned = tasks.iter().filter(|other| other.status.state >= TaskState::Assigned);
     let mut nodes: BTreeSet<NodeId> = assigned.filter_map(|other| other.node_id).collect();
     if nodes.is_empty() {
-        return match sidecar {
-            Some(_) if tasks.iter().any(|other| other.status.err.is_empty()) => Tie::Soon,
-            Some(_) => Tie::Blocked(format!("waiting for its sidecar {name}, which has no node")),
-            None => Tie::Blocked(format!("its sidecar {name} does not exist: deploy it again")),
-        };
+        // The scheduler stores an error in each task for which it has found no node.
+        let is_undecided = tasks.iter().any(|other| other.status.err.is_empty());
+        return if is_undecided { Tie::Soon } else { blocked(SidecarProblem::WithoutNode) };
     }
     nodes.retain(|node| own.is_none_or(|own| own.nodes.contains(node)));
     if nodes.is_empty() {
-        return Tie::Blocked(format!(
-            "its sidecar {name} runs on a node without its data: run `swarmctl service update \
-             --force {name}`, or move the volumes of both to one node"
-        ));
+        return blocked(SidecarProblem::AwayFromData);
     }
     Tie::To(nodes)
 }

@@ -14,7 +14,7 @@ use volumes::{
     Bond, Group, Placement, Volumes, asks_to_spread, has_volumes, runs_on_one_node, written_binds,
 };
 
-use crate::filter::{Requirements, is_ready, trusted_keys};
+use crate::filter::{Requirements, is_ready};
 use crate::groups::{Site, Survey};
 use crate::load::Loads;
 use crate::neighbors::{Neighbor, Shared, neighbors};
@@ -341,8 +341,7 @@ impl<'s> Selection<'_, 's> {
         let mut nodes: Vec<_> = self.state.nodes().collect();
         for user in users {
             let spec = &user.spec.task;
-            let requirements = Requirements::new(user.id, spec, &[])
-                .with_trusted_keys(trusted_keys(self.state), spec);
+            let requirements = Requirements::new(user.id, spec, &[]);
             nodes.retain(|node| requirements.suits(node));
         }
         nodes.into_iter().map(|node| node.id).collect()

@@ -8,7 +8,7 @@ use types::resources::Resources;
 use types::{Node, NodeId, Service, Task, TaskId};
 use volumes::Volumes;
 
-use crate::filter::{RejectionCounts, Requirements, is_eligible, trusted_keys};
+use crate::filter::{RejectionCounts, Requirements, is_eligible};
 use crate::load::{Loads, PlannedNode};
 use crate::waiting;
 
@@ -52,8 +52,7 @@ impl<'s> Successors<'s> {
         let successor =
             Task { id: TaskId::MIN, spec: spec.task.clone(), host_ports, ..old.clone() };
         let placement = if is_global { None } else { self.volumes.placement(&successor) };
-        let requirements = Requirements::new(old.service_id, &spec.task, &successor.host_ports)
-            .with_trusted_keys(trusted_keys(state), &spec.task);
+        let requirements = Requirements::new(old.service_id, &spec.task, &successor.host_ports);
         let confined = requirements.within(placement.as_ref().map(|found| &found.nodes));
         let nodes = || {
             let others = state.nodes().filter(move |node| !is_global && node.id != own_node.id);

@@ -28,7 +28,7 @@ pub enum AddressOwner {
 pub struct Allocations {
     addresses: OrdMap<(NetworkId, IpAddr), AddressOwner>,
     /// The fixed addresses of services, and those that their slots keep. Planners avoid them, but
-    /// they never make a transaction fail: managers of earlier releases do not know them.
+    /// they never make a transaction fail: a replay of a stored log must accept the same ones.
     reserved: OrdSet<(NetworkId, IpAddr, ServiceId)>,
     /// The last allocated address of each subnet. The search for a free address continues after it,
     /// as in Docker's swarm mode.

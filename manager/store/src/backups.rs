@@ -4,7 +4,6 @@ use prost::Message as _;
 use proto::objects;
 use seal::{StoreKey, Zeroizing};
 use types::backup::{BackupRecord, Backups, Line, Repository, Subject};
-use types::feature_level::RESTORE_TEST_LEVEL;
 use types::{Cluster, SecretBytes};
 
 use crate::State;
@@ -58,8 +57,7 @@ impl State {
         })
     }
 
-    /// The value for [`Repository::lines`]. The own line is the time of the last recovery, which
-    /// managers of all releases store.
+    /// The value for [`Repository::lines`]. The own line is the time of the last recovery.
     #[must_use]
     pub fn backup_lines(&self) -> Vec<Line> {
         let mut lines = vec![Line::default()];
@@ -92,9 +90,9 @@ impl State {
         backups.image = source.image;
         backups.lines = self.backup_lines();
         backups.is_drill = continuation.is_drill;
-        if backups.is_drill {
-            cluster.feature_level = cluster.feature_level.max(RESTORE_TEST_LEVEL);
-        } else if let Some(record) = backups.record_mut(Subject::SWARM) {
+        if !backups.is_drill
+            && let Some(record) = backups.record_mut(Subject::SWARM)
+        {
             // The next recovery only finds the new line through a snapshot of the swarm.
             record.requests += 1;
         }

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use types::feature_level::NODE_CONFIG_LEVEL;
 use types::network::{
     Endpoint, GOSSIP_PORT, IMAGE_PORT, NetworkDriver, NetworkTarget, Protocol, PublishMode,
     PublishedPort, WIREGUARD_PORT_DEFAULT,
@@ -18,6 +17,7 @@ use types::node::ManagerStatus;
 use types::{Cluster, Network, NetworkId, Service, ServiceId, ServiceSpec};
 
 use crate::allocations::{networks_overlap, ports_of};
+use crate::replay::NODE_CONFIG_LEVEL;
 use crate::{AddressOwner, Kind, RefusalReason, State};
 
 /// Maximum number of names in a message.
@@ -155,11 +155,9 @@ impl State {
     /// swarm. From that level on, an unknown name refers to a configuration on each node.
     fn check_config_source(&self, network: &Network) -> Checked {
         let Some(source) = &network.spec.config_from else { return Ok(()) };
-        let may_be_on_nodes =
-            self.cluster().is_some_and(|cluster| cluster.feature_level >= NODE_CONFIG_LEVEL);
         let driver = match self.network_by_name(source) {
             Some(found) if found.spec.config_only => found.spec.driver,
-            None if may_be_on_nodes => return Ok(()),
+            None if self.has_reached(NODE_CONFIG_LEVEL) => return Ok(()),
             Some(_) | None => {
                 let object = format!("network {source} (created with --config-only)");
                 return Err((RefusalReason::NotFound, object));

@@ -167,8 +167,8 @@ impl State {
             _ => return,
         };
         let Some(present) = present else {
-            // The object has no deployment if it is a stack that is being removed, or if an older
-            // daemon has written it. Deployments are then numbered from the start.
+            // The object has no deployment if it is a stack that is being removed, or if it was
+            // stored without one. Deployments are then numbered from the start.
             self.forget_history(new.id());
             return;
         };
@@ -255,7 +255,7 @@ fn replaced_entry(old: Option<&Object>, new: &Object, present: &Deployment) -> O
     }
     let stack = new.as_stack()?;
     let before = old.and_then(|old| old.as_stack()?.deployment.clone());
-    // An older daemon has stored its stacks without a deployment.
+    // A stack that was stored before histories existed has no deployment.
     let earlier = entry(before.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())))?;
     Some(match &stack.previous {
         Some(objects) => earlier.with_objects(objects),
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn history_ends_with_its_service_or_a_write_by_an_older_daemon() {
+    fn history_ends_with_its_service_or_a_write_without_a_deployment() {
         let state = deployed(3, 1, |_| Outcome::Succeeded);
         let stored = Service::clone(state.service(SERVICE).unwrap());
         let unrecorded = Service { deployment: None, ..stored.clone() };

@@ -113,7 +113,7 @@ impl State {
             let unmoved = before.get(name).filter(|old| old.digest == tag.digest);
             let is_latest = match tag.origin {
                 _ if unmoved.is_some_and(|old| old.tagged_at == tag.tagged_at) => false,
-                // An upgraded node tells the origin that its older daemon has left out.
+                // The node tells an origin that the stored table lacks.
                 TagOrigin::Local if known_origin == Some(TagOrigin::Unknown) => true,
                 // The build of a pushed image was repeated. Its registry can still move the tag.
                 TagOrigin::Local if known_origin == Some(TagOrigin::Resolved) => false,

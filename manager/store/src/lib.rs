@@ -27,6 +27,7 @@ mod planner;
 mod progress;
 mod propose;
 mod record;
+mod replay;
 mod route_certificates;
 mod routes;
 mod sequence;

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use types::feature_level::ROUTE_LEVEL;
 use types::network::{Protocol, PublishedPort};
 use types::route::{ProxySettings, Route, Tls, serving};
 use types::secret::ContentId;
 use types::{Node, Service, ServiceId, ServiceSpec};
 
 use crate::conflict::{Checked, conflict};
+use crate::replay::ROUTE_LEVEL;
 use crate::{Kind, RefusalReason, State};
 
 /// Maximum number of redirects in a row. Browsers give up after 20, which include those of others.
@@ -81,17 +81,11 @@ impl State {
         candidates.into_iter().find(|(route, _)| route.has_name_of(found))
     }
 
-    /// The routes of `host` and of all later hosts. None below the feature level for routes.
+    /// The routes of `host` and of all later hosts. None below [`ROUTE_LEVEL`].
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
-        let limit = if self.supports_routes() { usize::MAX } else { 0 };
+        let limit = if self.has_reached(ROUTE_LEVEL) { usize::MAX } else { 0 };
         let routes = self.routes.entries.range((host, String::new(), ServiceId::MIN)..).take(limit);
         routes.filter_map(|((_host, _path, id), route)| Some((&**route, self.service(*id)?)))
-    }
-
-    /// Whether the cluster has the feature level for routes. Below that level the store ignores
-    /// routes: older daemons see only a label, and all managers must apply a transaction alike.
-    fn supports_routes(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.feature_level >= ROUTE_LEVEL)
     }
 
     /// Whether a node would run a proxy if routes exist.
@@ -104,11 +98,10 @@ impl State {
     }
 
     pub(crate) fn check_routes_if_supported(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
-        if self.supports_routes() { self.check_route_conflicts(id, spec) } else { Ok(()) }
+        if self.has_reached(ROUTE_LEVEL) { self.check_route_conflicts(id, spec) } else { Ok(()) }
     }
 
-    /// Checks routes and proxy ports regardless of the feature level, because the first route is
-    /// validated before the level is raised.
+    /// Checks routes and proxy ports.
     pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Checked {
         let settings = self.cluster().map(|cluster| cluster.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use types::container_spec::Mount;
-use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::node::{Availability, NodeState};
 use types::volume::is_old_copy_name;
 use types::volume_move::MovePhase;
@@ -103,12 +102,8 @@ impl<'s> Volumes<'s> {
         earlier: &Task,
         copy: VolumeCopy<'_>,
     ) -> bool {
-        // An older daemon may report no volumes at all.
-        let has_complete_report = |node: &Node| {
-            node.status.state == NodeState::Ready
-                && supports(node, VOLUME_MOVE_LEVEL)
-                && !may_be_truncated(reports(node))
-        };
+        let has_complete_report =
+            |node: &Node| node.status.state == NodeState::Ready && !may_be_truncated(reports(node));
         // A node does not list a volume during the switch of a known move either.
         let mut moves = self.open_moves_of(&claim.name, copy.node);
         self.recovered_at().is_some_and(|time| earlier.meta.created_at < time)

@@ -6,7 +6,6 @@
 
 use store::{State, VolumeKey};
 use types::container_spec::clean_path;
-use types::feature_level::COMPOSE_LEVEL;
 use types::node::NodeDescription;
 use types::volume_layout::{UsedPath, data_binds};
 use types::{Node, NodeId, Task};
@@ -20,39 +19,48 @@ const NODE_PATH_BYTES_MAX: usize = 64 << 10;
 /// The nodes whose notes can change because this task has started.
 #[must_use]
 pub fn nodes_to_note(state: &State, task: &Task) -> Vec<NodeId> {
-    if !is_noted(task) {
-        return vec![];
-    }
+    let Some(role) = noted_role(task) else { return vec![] };
     let key = VolumeKey::PathUser(task.service_name.clone());
     let mut noted = state.nodes_with_volume(key).map(|node| node.id).peekable();
     let has_paths = noted.peek().is_some() || data_binds(&task.spec.container).next().is_some();
     let mut nodes = Vec::from_iter(task.node_id.filter(|_| has_paths));
-    // The task of a global service has the slot 0, and says nothing about other nodes.
-    if task.slot == 1 {
+    if role == Role::FirstReplica {
         nodes.extend(noted);
     }
     nodes
 }
 
+/// The part that a noted task has in its service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// It says nothing about other nodes.
+    Global,
+    /// It ends the notes of its service on other nodes.
+    FirstReplica,
+}
+
 /// Further replicas are not noted, so that scaling causes no writes of nodes.
-fn is_noted(task: &Task) -> bool {
-    task.slot <= 1
-        && task.is_runnable()
-        && task.holds_resources()
-        && task.status.container_status.is_some()
+fn noted_role(task: &Task) -> Option<Role> {
+    let role = match task.slot {
+        0 => Role::Global,
+        1 => Role::FirstReplica,
+        _ => return None,
+    };
+    let has_container = task.holds_resources() && task.status.container_status.is_some();
+    (task.is_runnable() && has_container).then_some(role)
 }
 
 /// The notes for the new description of a node.
 pub(crate) fn used_paths(state: &State, stored: &Node, new: &NodeDescription) -> Vec<UsedPath> {
     let running = Vec::from_iter(state.tasks_on_node(stored.id).filter(|task| {
-        is_noted(task)
+        noted_role(task).is_some()
             && state.service(task.service_id).is_some_and(|service| !service.spec.mode.is_job())
     }));
     let mut paths = Vec::from_iter(running.iter().flat_map(|task| paths_of(task, stored, new)));
     let is_outdated = |old: &UsedPath| match state.service_by_name(&old.layout.service) {
         Some(service) => {
             running.iter().any(|task| task.service_id == service.id)
-                || state.tasks_in_slot(service.id, 1).any(|task| is_noted(task))
+                || state.tasks_in_slot(service.id, 1).any(|task| noted_role(task).is_some())
         }
         None => paths
             .iter()
@@ -74,9 +82,7 @@ pub(crate) fn used_paths(state: &State, stored: &Node, new: &NodeDescription) ->
 fn paths_of(task: &Task, stored: &Node, new: &NodeDescription) -> Vec<UsedPath> {
     let container = &task.spec.container;
     let paths = data_binds(container).filter_map(|mount| {
-        // An older daemon does not report the paths of its images.
         let image = image_key(container)
-            .filter(|_| new.feature_level >= COMPOSE_LEVEL)
             .and_then(|key| {
                 new.images.iter().find(|image| keys_of_image(image).any(|own| own == key))
             })

@@ -13,7 +13,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use store::{Action, State};
-use types::feature_level::COMPOSE_LEVEL;
 use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeImage, NodeVolume, SlotName};
 use types::volume_layout::Layout;
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
@@ -77,9 +76,8 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         return;
     }
     let users = volumes.users_on(stored);
-    // An older daemon does not report the paths of its images.
-    let described = if new.feature_level >= COMPOSE_LEVEL { new.images.as_slice() } else { &[] };
-    let images: HashMap<_, _> = described
+    let images: HashMap<_, _> = new
+        .images
         .iter()
         .flat_map(|image| keys_of_image(image).map(move |key| (key, image)))
         .collect();

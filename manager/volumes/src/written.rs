@@ -25,8 +25,8 @@ impl Volumes<'_> {
             let (local, shared): (Vec<&Mount>, Vec<&Mount>) =
                 written_volumes(service).partition(|mount| is_directory(mount));
             let binds = data_binds(&service.spec.task.container);
-            data.extend(binds.map(|mount| on_no_node(&mount.source, Storage::Bind)));
-            data.extend(shared.iter().map(|mount| on_no_node(&mount.source, Storage::Shared)));
+            data.extend(binds.map(|mount| written(&mount.source, Storage::Bind)));
+            data.extend(shared.iter().map(|mount| written(&mount.source, Storage::Shared)));
             let is_member = !self.state.set_of(service).is_empty();
             for view in self.views_of(service) {
                 if view.state == VolumeState::New
@@ -40,19 +40,18 @@ impl Volumes<'_> {
                     continue;
                 }
                 data.insert(match view.node.filter(|_| view.state.has_data()) {
-                    _ if view.is_shared => on_no_node(&view.name, Storage::Shared),
-                    Some(node) => WrittenData {
-                        name: view.name,
-                        storage: Storage::Node(node),
-                        hostname: view.hostname.unwrap_or_default(),
-                    },
-                    None => on_no_node(&view.name, Storage::Missing),
+                    _ if view.is_shared => written(&view.name, Storage::Shared),
+                    Some(id) => {
+                        let hostname = view.hostname.unwrap_or_default();
+                        written(&view.name, Storage::Node { id, hostname })
+                    }
+                    None => written(&view.name, Storage::Missing),
                 });
             }
         }
         // Another service can mount the volume of a member too.
         data.retain(|other| !of_members.contains(&other.name));
-        data.extend(of_members.iter().map(|name| on_no_node(name, Storage::Member)));
+        data.extend(of_members.iter().map(|name| written(name, Storage::Member)));
         Vec::from_iter(data)
     }
 }
@@ -71,6 +70,6 @@ fn written_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
     })
 }
 
-fn on_no_node(name: &str, storage: Storage) -> WrittenData {
-    WrittenData { name: name.to_owned(), storage, hostname: String::new() }
+fn written(name: &str, storage: Storage) -> WrittenData {
+    WrittenData { name: name.to_owned(), storage }
 }

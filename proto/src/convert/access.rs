@@ -21,6 +21,11 @@ messages! {
     required Client = objects::Client {
         name, role, created_at, expires_at, confinement, is_locked_out
     }
-    default Confinement = objects::Confinement { stacks, grants, is_firewalled }
+    // previous release: without this flag, a rollback would open the firewall of each deployer.
+    default Confinement = objects::Confinement { stacks, grants } ! is_firewalled(is_firewalled)
     default RegistryLogin = objects::RegistryLogin { username, credentials, updated_at }
+}
+
+const fn is_firewalled(_: &Confinement) -> bool {
+    true
 }

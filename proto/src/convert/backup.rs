@@ -24,9 +24,9 @@ messages! {
         failover,
     }
     default BackupResult = objects::BackupResult {
-        snapshot, saved_at, generation, node, volumes, pause, error, served_requests, pruned_at,
-        counter, is_final, health, disk_bytes, disk_bytes_max, paths,
-    }
+        snapshot, saved_at, generation, node, volumes, pause, error, served_requests, counter,
+        is_final, health, disk_bytes, disk_bytes_max, paths,
+    } - pruned_at
     required SavedPath = objects::SavedPath { path, bytes, refusal }
     omitted Health = objects::RepositoryHealth {
         revision, damage, is_salvaged, error, is_append_only, care_due_at, checked_at, suspected_at,

@@ -39,11 +39,18 @@ impl Field<i32> for RiskKind {
 // Absent messages decode as their `default` value. `volume_nodes` is sent beside the plan.
 messages! {
     default ChangePlan = control::ChangePlan {
-        objects, tasks, kept_tasks, warnings, risks, objections, new_sets, placement, target, saving
-    } + volume_nodes: BTreeMap {}
+        objects, tasks, kept_tasks, risks, objections, new_sets, placement, target, saving;
+        warnings = other_warnings
+    } + volume_nodes: BTreeMap {} ! warnings(all_texts)
     required Objection = control::Objection { kind, service, reason }
     required Risk = control::Risk { kind, service, subject, nodes, problem, remedy }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }
     default FieldChange = control::FieldChange { field, old, new }
     default TaskPlan = control::TaskPlan { name, effect, node, reason }
+}
+
+// previous release: its client only shows the risks, and the objections to a drain, as warnings.
+fn all_texts(plan: &ChangePlan) -> Vec<String> {
+    let objections = plan.objections.iter().filter(|_| plan.is_of_node());
+    objections.map(|objection| objection.reason.clone()).chain(plan.warnings_and_risks()).collect()
 }

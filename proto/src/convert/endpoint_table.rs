@@ -6,7 +6,6 @@ use types::NetworkId;
 use types::endpoint_table::{
     EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
 };
-use types::route::Route;
 
 use super::ConvertError;
 use super::field::{Field, decode};
@@ -40,27 +39,20 @@ messages! {
     required ProtectedNode = dispatcher::ProtectedNode { index, addresses, host_ports, proxy }
 }
 
-/// Routes that older nodes must not serve are in a field that those do not know.
 impl Field<Option<dispatcher::Routing>> for Routing {
     fn encode(&self) -> Option<dispatcher::Routing> {
-        if *self == Self::default() {
-            return None;
-        }
-        let mut message = dispatcher::Routing {
+        (*self != Self::default()).then(|| dispatcher::Routing {
             routes: self.routes.encode(),
             later_routes: vec![],
             shadow_share: self.shadow_share.encode(),
             matches: self.matches.encode(),
             counted_since: self.counted_since.encode(),
-        };
-        if self.routes.iter().any(Route::has_later_options) {
-            message.later_routes = std::mem::take(&mut message.routes);
-        }
-        Some(message)
+        })
     }
 
     fn decode(message: Option<dispatcher::Routing>) -> Result<Self, ConvertError> {
         let mut message = message.unwrap_or_default();
+        // previous release: its leader sends protected routes only in this field.
         message.routes.append(&mut message.later_routes);
         Ok(Self {
             routes: decode("routes", message.routes)?,

@@ -18,16 +18,21 @@
 /// - `+ image: ImageOptions { .. }` is a nested domain struct that is flattened in the message.
 ///   Its fields can be paths such as `seccomp.mode`. Those of the nested struct that are not listed
 ///   are not sent, and decode as their default.
+/// - `- pruned_at` is a field that only stored messages have. The store migrates it beforehand.
+/// - `! warnings(all_texts)` is a field that a function computes from the value. It is never read.
 macro_rules! messages {
     ($($if_absent:ident $domain:ident = $wire:ty {
         $($same:ident),* $(,)? $(; $($domain_field:ident = $wire_field:ident),+ $(,)?)?
-    } $(+ $part:ident: $part_type:ident { $($($path:ident).+ = $flat:ident),* $(,)? })*)+) => {$(
+    } $(+ $part:ident: $part_type:ident { $($($path:ident).+ = $flat:ident),* $(,)? })*
+    $(- $migrated:ident)* $(! $computed:ident($compute:path))*)+) => {$(
         impl From<&$domain> for $wire {
             fn from(value: &$domain) -> Self {
                 Self {
                     $($same: $crate::convert::Field::encode(&value.$same),)*
                     $($($wire_field: $crate::convert::Field::encode(&value.$domain_field),)+)?
                     $($($flat: $crate::convert::Field::encode(&value.$part.$($path).+),)*)*
+                    $($migrated: Default::default(),)*
+                    $($computed: $compute(value),)*
                 }
             }
         }

@@ -52,12 +52,11 @@ messages! {
     required ProxyStatus = control::ProxyStatus { hostname, addr, is_down, is_disconnected, problem }
 }
 
-/// Older clients cannot parse all options of a route, so those are in a field of their own.
 impl Field<control::RouteStatus> for RouteStatus {
     fn encode(&self) -> control::RouteStatus {
         control::RouteStatus {
-            route: self.route.basic().encode(),
-            full_route: self.route.has_later_options().then(|| self.route.encode()),
+            route: self.route.encode(),
+            full_route: None,
             service: self.service.clone(),
             running_tasks: self.running_tasks.encode(),
             desired_tasks: self.desired_tasks.encode(),
@@ -71,6 +70,7 @@ impl Field<control::RouteStatus> for RouteStatus {
 
     fn decode(message: control::RouteStatus) -> Result<Self, ConvertError> {
         Ok(Self {
+            // previous release: its managers send some options only in `full_route`.
             route: super::decode("route", message.full_route.unwrap_or(message.route))?,
             service: message.service,
             running_tasks: super::decode("running_tasks", message.running_tasks)?,
@@ -86,10 +86,7 @@ impl Field<control::RouteStatus> for RouteStatus {
 
 impl From<&[FailingRoute]> for dispatcher::FailingRoutes {
     fn from(reports: &[FailingRoute]) -> Self {
-        let (relayed, failing): (Vec<_>, _) =
-            reports.iter().partition(|report| report.relay().is_some());
-        let encode = |list: Vec<&FailingRoute>| list.into_iter().map(Into::into).collect();
-        Self { routes: encode(failing), relayed: encode(relayed) }
+        Self { routes: reports.iter().map(Into::into).collect(), relayed: vec![] }
     }
 }
 
@@ -100,10 +97,17 @@ impl From<&[FailingRoute]> for control::ListFailingRoutesResponse {
     }
 }
 
+impl dispatcher::FailingRoutes {
+    pub fn into_routes(self) -> impl Iterator<Item = Result<FailingRoute, ConvertError>> {
+        // previous release: its daemons send the reports of untrusted relays only in `relayed`.
+        self.routes.into_iter().chain(self.relayed).map(TryInto::try_into)
+    }
+}
+
 impl control::ListFailingRoutesResponse {
-    /// Decodes both lists.
     pub fn into_routes(self) -> Result<Vec<FailingRoute>, ConvertError> {
-        self.routes.into_iter().chain(self.relayed).map(TryInto::try_into).collect()
+        let Self { routes, relayed } = self;
+        dispatcher::FailingRoutes { routes, relayed }.into_routes().collect()
     }
 }
 
@@ -120,7 +124,6 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Self::Overloaded => (Kind::Overloaded, 0),
             Self::Timeout => (Kind::Timeout, 0),
             Self::Abandoned => (Kind::Abandoned, 0),
-            Self::Refused => (Kind::Refused, 0),
             Self::MissingPasswords => (Kind::MissingPasswords, 0),
             Self::UntrustedRelay(address) => {
                 relay = Some(address);
@@ -145,7 +148,6 @@ impl Field<Option<objects::RequestFailure>> for RequestFailure {
             Kind::Overloaded => Self::Overloaded,
             Kind::Timeout => Self::Timeout,
             Kind::Abandoned => Self::Abandoned,
-            Kind::Refused => Self::Refused,
             Kind::MissingPasswords => Self::MissingPasswords,
             Kind::UntrustedRelay => Self::UntrustedRelay(super::decode("relay", failure.relay)?),
         })

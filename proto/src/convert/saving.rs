@@ -9,7 +9,7 @@ use super::message::messages;
 use crate::control::{self, written_data};
 
 messages! {
-    omitted SavePlan = control::SavePlan { data, kept_images }
+    required SavePlan = control::SavePlan { data, kept_images }
         + saved: SavedCopy {
             deployment = deployment, deployed_at = deployed_at,
             is_retry = is_retry, is_rollback = is_rollback,
@@ -18,29 +18,34 @@ messages! {
 
 impl Field<control::WrittenData> for WrittenData {
     fn encode(&self) -> control::WrittenData {
-        let (storage, node_id) = match self.storage {
-            Storage::Node(id) => (written_data::Storage::Node, id.to_string()),
-            Storage::Shared => (written_data::Storage::Shared, String::new()),
-            Storage::Bind => (written_data::Storage::Bind, String::new()),
-            Storage::Missing => (written_data::Storage::Missing, String::new()),
-            Storage::Member => (written_data::Storage::Member, String::new()),
+        let mut message =
+            control::WrittenData { name: self.name.clone(), ..control::WrittenData::default() };
+        let storage = match &self.storage {
+            Storage::Node { id, hostname } => {
+                message.node_id = id.to_string();
+                message.hostname.clone_from(hostname);
+                written_data::Storage::Node
+            }
+            Storage::Shared => written_data::Storage::Shared,
+            Storage::Bind => written_data::Storage::Bind,
+            Storage::Missing => written_data::Storage::Missing,
+            Storage::Member => written_data::Storage::Member,
         };
-        control::WrittenData {
-            name: self.name.clone(),
-            storage: storage.into(),
-            node_id,
-            hostname: self.hostname.clone(),
-        }
+        message.set_storage(storage);
+        message
     }
 
     fn decode(message: control::WrittenData) -> Result<Self, ConvertError> {
         let storage = match message.storage() {
-            written_data::Storage::Node => Storage::Node(decode("node_id", message.node_id)?),
+            written_data::Storage::Node => Storage::Node {
+                id: decode("node_id", message.node_id)?,
+                hostname: message.hostname,
+            },
             written_data::Storage::Shared => Storage::Shared,
             written_data::Storage::Bind => Storage::Bind,
             written_data::Storage::Missing => Storage::Missing,
             written_data::Storage::Member => Storage::Member,
         };
-        Ok(Self { name: message.name, storage, hostname: message.hostname })
+        Ok(Self { name: message.name, storage })
     }
 }

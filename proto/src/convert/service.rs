@@ -1,5 +1,7 @@
 //! Conversions of services.
 
+use std::collections::BTreeMap;
+
 use types::autoscale::Scaling;
 use types::dependency::{Dependency, DependencyCondition};
 use types::login::ServiceLogins;
@@ -8,11 +10,11 @@ use types::schedule::{Overlap, Series};
 use types::service::{JobIteration, JobStatus, ServiceMode, Spelling};
 use types::trial::{Trial, TrialState};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
-use types::{Schedule, SecretBytes, Service, ServiceSpec};
+use types::{Schedule, Service, ServiceSpec};
 
 use super::ConvertError;
-use super::field::{Field, decode};
-use super::message::{absent, enums, messages};
+use super::field::Field;
+use super::message::{enums, messages};
 use crate::objects;
 use crate::objects::service_spec::Mode;
 
@@ -29,75 +31,14 @@ enums! {
     }
 }
 
-impl From<&Service> for objects::Service {
-    fn from(service: &Service) -> Self {
-        let image = service.spec.task.container.image.reference();
-        let present_login = image.and_then(|image| service.logins.get(image));
-        Self {
-            id: service.id.encode(),
-            meta: service.meta.encode(),
-            spec: service.spec.encode(),
-            spec_version: service.spec_version.encode(),
-            previous_spec: service.previous_spec.encode(),
-            update_status: service.update_status.encode(),
-            endpoint: service.endpoint.encode(),
-            trace: service.trace.encode(),
-            job_status: service.job_status.encode(),
-            deployment: service.deployment.encode(),
-            trial: service.trial.encode(),
-            scaling: service.scaling.encode(),
-            rebalancing: service.rebalancing.encode(),
-            rollout: service.rollout.encode(),
-            is_stopped: service.is_stopped,
-            logins: service.logins.as_stored().encode(),
-            registry_auth: present_login.map(Field::encode).unwrap_or_default(),
-        }
-    }
-}
-
-impl TryFrom<objects::Service> for Service {
-    type Error = ConvertError;
-
-    fn try_from(message: objects::Service) -> Result<Self, ConvertError> {
-        let mut service = Self {
-            id: decode("id", message.id)?,
-            meta: decode("meta", message.meta)?,
-            spec: decode("spec", message.spec)?,
-            spec_version: decode("spec_version", message.spec_version)?,
-            previous_spec: decode("previous_spec", message.previous_spec)?,
-            update_status: decode("update_status", message.update_status)?,
-            endpoint: decode("endpoint", message.endpoint)?,
-            trace: decode("trace", message.trace)?,
-            job_status: decode("job_status", message.job_status)?,
-            deployment: decode("deployment", message.deployment)?,
-            trial: decode("trial", message.trial)?,
-            scaling: decode("scaling", message.scaling)?,
-            rebalancing: decode("rebalancing", message.rebalancing)?,
-            rollout: decode("rollout", message.rollout)?,
-            is_stopped: message.is_stopped,
-            logins: ServiceLogins::from_stored(decode("logins", message.logins)?),
-        };
-        // Releases before 0.4.0 store one login without its registry. It belongs to the registry
-        // to which they send it.
-        let mut specs = std::iter::once(&service.spec).chain(&service.previous_spec);
-        if service.logins.is_empty()
-            && !message.registry_auth.is_empty()
-            && let Some(image) = specs.find_map(|spec| spec.task.container.image.reference())
-        {
-            service.logins.set(image, SecretBytes::new(message.registry_auth));
-        }
-        Ok(service)
-    }
-}
-
-impl Field<Option<objects::Service>> for Service {
-    absent!(required objects::Service);
-}
-
 // `Domain = Message { fields }` generates the conversions in both directions; see `message.rs`.
 // Decoding fails for an unset field of a `required` type. One of a `default` or `omitted` type
 // decodes as `Default`, and `omitted` does not send that value. After `;` come renamed fields.
 messages! {
+    required Service = objects::Service {
+        id, meta, spec, spec_version, previous_spec, update_status, endpoint, trace, job_status,
+        deployment, trial, scaling, rebalancing, rollout, is_stopped, logins,
+    } - registry_auth
     required Trial = objects::Trial {
         state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version,
         requests, first_stable_version,
@@ -118,6 +59,16 @@ messages! {
     default Schedule = objects::Schedule { expression, timezone, overlap, window }
     default UpdateConfig = objects::UpdateConfig {
         parallelism, delay, failure_action, monitor, max_failure_ratio, order,
+    }
+}
+
+impl Field<BTreeMap<String, Vec<u8>>> for ServiceLogins {
+    fn encode(&self) -> BTreeMap<String, Vec<u8>> {
+        self.as_stored().encode()
+    }
+
+    fn decode(by_registry: BTreeMap<String, Vec<u8>>) -> Result<Self, ConvertError> {
+        Field::decode(by_registry).map(Self::from_stored)
     }
 }
 

@@ -50,7 +50,6 @@ impl From<dispatcher::OwnerList> for OwnerList {
 }
 
 impl daemon::Volume {
-    /// The daemon of a release that does not know owners reports none.
     pub fn ownership(&self) -> Ownership {
         if self.has_unknown_owners {
             Ownership::Unknown

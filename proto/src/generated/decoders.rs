@@ -189,7 +189,6 @@
     ("/swarm.maintenance.v1.Maintenance/Reboot", is_valid::<packages::swarm::maintenance::v1::RebootRequest>),
     ("/swarm.node.v1.Node/AnnounceManagers", is_valid::<packages::swarm::node::v1::AnnounceManagersRequest>),
     ("/swarm.raft.v1.Raft/AppendEntries", is_valid::<packages::swarm::raft::v1::AppendEntriesRequest>),
-    ("/swarm.raft.v1.Raft/Heartbeat", is_valid::<packages::swarm::raft::v1::AppendEntriesRequest>),
     ("/swarm.raft.v1.Raft/Vote", is_valid::<packages::swarm::raft::v1::VoteRequest>),
     ("/swarm.raft.v1.Raft/PreVote", is_valid::<packages::swarm::raft::v1::VoteRequest>),
     ("/swarm.raft.v1.Raft/InstallSnapshot", is_valid::<packages::swarm::raft::v1::SnapshotChunk>),

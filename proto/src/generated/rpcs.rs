@@ -241,7 +241,6 @@ pub mod node {
 pub mod raft {
     use crate::{packages::*, rpc::Rpc};
     pub const APPEND_ENTRIES: Rpc<swarm::raft::v1::AppendEntriesRequest> = Rpc::new("/swarm.raft.v1.Raft/AppendEntries");
-    pub const HEARTBEAT: Rpc<swarm::raft::v1::AppendEntriesRequest> = Rpc::new("/swarm.raft.v1.Raft/Heartbeat");
     pub const VOTE: Rpc<swarm::raft::v1::VoteRequest> = Rpc::new("/swarm.raft.v1.Raft/Vote");
     pub const PRE_VOTE: Rpc<swarm::raft::v1::VoteRequest> = Rpc::new("/swarm.raft.v1.Raft/PreVote");
     pub const INSTALL_SNAPSHOT: Rpc<swarm::raft::v1::SnapshotChunk> = Rpc::new("/swarm.raft.v1.Raft/InstallSnapshot");

@@ -124,7 +124,7 @@ pub struct Start {
     /// Start a shell if a program fails.
     #[prost(message, optional, tag = "36")]
     pub shell: ::core::option::Option<ShellOptions>,
-    /// Request listings with `list_paths` instead of `list`.
+    /// Always true. Without it, a daemon of 0.5.0 requests listings in another form than `list_paths`.
     #[prost(bool, tag = "37")]
     pub lists_paths: bool,
     /// Without one, the client lists the files of the context.
@@ -300,7 +300,7 @@ pub struct Secret {
 pub struct BuildResponse {
     #[prost(
         oneof = "build_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
     )]
     pub response: ::core::option::Option<build_response::Response>,
 }
@@ -308,9 +308,6 @@ pub struct BuildResponse {
 pub mod build_response {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Response {
-        /// Requests the listing of a context. That of the build has no name.
-        #[prost(string, tag = "1")]
-        List(::prost::alloc::string::String),
         #[prost(message, tag = "2")]
         Read(super::ReadFiles),
         /// Requests a secret by its ID.
@@ -346,6 +343,7 @@ pub mod build_response {
 /// Requests the listing of those files of a context that the build reads.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListPaths {
+    /// The context of the build itself has no name.
     #[prost(string, tag = "1")]
     pub context: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
@@ -513,7 +511,7 @@ pub struct GetUsageResponse {
     /// Without the layers that images have.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// Whether the daemon reads the fields of `PruneRequest`. Earlier releases remove everything.
+    /// Always true. Without it, a client of 0.5.0 refuses to prune a part of the cache.
     #[prost(bool, tag = "3")]
     pub keeps_parts: bool,
 }

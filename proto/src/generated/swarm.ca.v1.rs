@@ -18,7 +18,7 @@ pub struct GetRootCertificateResponse {
     pub caller_addr: ::prost::alloc::string::String,
     #[prost(bool, tag = "162")]
     pub is_mesh: bool,
-    /// The UDP port of overlay networks. Managers before version 0.4 do not send it.
+    /// The UDP port of overlay networks.
     #[prost(uint32, optional, tag = "163")]
     pub data_path_port: ::core::option::Option<u32>,
     /// The UDP port of WireGuard. Absent means 51820.

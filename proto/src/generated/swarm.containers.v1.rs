@@ -204,7 +204,7 @@ pub struct WriteFilesOptions {
     /// Refuse to replace a directory with a file, and the reverse.
     #[prost(bool, tag = "3")]
     pub keep_kinds: bool,
-    /// `USER\[:GROUP\]` of the container who owns everything instead. Earlier versions ignore it.
+    /// `USER\[:GROUP\]` of the container who owns everything instead.
     #[prost(string, tag = "4")]
     pub owner: ::prost::alloc::string::String,
 }
@@ -287,7 +287,7 @@ pub struct WatchStatisticsResponse {
         ::prost::alloc::string::String,
         RoutedRequests,
     >,
-    /// Present if the request selects all containers. Earlier versions omit it.
+    /// Present if the request selects all containers.
     #[prost(message, optional, tag = "3")]
     pub machine: ::core::option::Option<MachineCounters>,
 }
@@ -436,7 +436,7 @@ pub struct ContainerStatistics {
     pub sent_errors: u64,
     #[prost(uint64, tag = "24")]
     pub sent_dropped: u64,
-    /// The parts of the sums above. Earlier versions omit them, and cgroup v2 has no `processor_nanos`.
+    /// The parts of the sums above. Cgroup v2 has no `processor_nanos`.
     #[prost(btree_map = "string, message", tag = "25")]
     pub interfaces: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,

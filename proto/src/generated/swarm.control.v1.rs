@@ -43,6 +43,9 @@ pub struct ClusterView {
     /// Why the last notification has not arrived; empty if it has.
     #[prost(string, tag = "230")]
     pub notify_failure: ::prost::alloc::string::String,
+    /// The feature level of the swarm.
+    #[prost(uint32, tag = "231")]
+    pub level: u32,
 }
 /// The new root during a rotation, without its private key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -74,7 +77,7 @@ pub struct UpdateClusterRequest {
     pub rotate_unlock_key: bool,
     #[prost(bool, tag = "51")]
     pub rotate_data_keys: bool,
-    /// Otherwise the trusted keys in `spec` are ignored: earlier clients do not know them, and would remove them.
+    /// Always true. Without it, a manager of 0.5.0 ignores the trusted keys in `spec`.
     #[prost(bool, tag = "90")]
     pub replace_trusted_keys: bool,
 }
@@ -507,7 +510,7 @@ pub struct RestoreServiceRequest {
     /// The absolute paths that are restored too. Without them, all paths stay as they are.
     #[prost(string, repeated, tag = "9")]
     pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Start nothing, and return `paths`, `node` and `other_services`. Earlier releases ignore this.
+    /// Start nothing, and return `paths`, `node` and `other_services`.
     #[prost(bool, tag = "10")]
     pub is_preview: bool,
 }
@@ -833,10 +836,14 @@ pub struct ChangePlan {
     /// Number of tasks of the same services that would continue to run.
     #[prost(uint64, tag = "3")]
     pub kept_tasks: u64,
+    /// For a client of 0.5.0: the texts of all warnings and risks.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "5")]
     pub risks: ::prost::alloc::vec::Vec<Risk>,
+    /// The warnings that are neither a risk nor an objection.
+    #[prost(string, repeated, tag = "12")]
+    pub other_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// In the rollback of a stack, a sentence that names its target.
     #[prost(string, optional, tag = "6")]
     pub target: ::core::option::Option<::prost::alloc::string::String>,
@@ -930,9 +937,6 @@ pub struct RemoveServiceRequest {
 pub struct RemoveServiceResponse {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// Only managers before 0.5.0 fill it, with the volumes that a prune can now remove.
-    #[prost(string, repeated, tag = "2")]
-    pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -956,7 +960,6 @@ pub struct ServiceProgress {
     /// The hostnames of nodes that have further such tasks, but cannot report their end.
     #[prost(string, repeated, tag = "4")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Earlier releases send none.
     #[prost(enumeration = "Verdict", optional, tag = "5")]
     pub verdict: ::core::option::Option<i32>,
 }
@@ -1064,8 +1067,7 @@ pub struct DeployStackRequest {
     /// Stored for the next deployment, even if nothing else changes.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
-    /// Deploy the stored services with the images that their tags name now. The spec only has a name, so the
-    /// plan of an earlier manager has no objects.
+    /// Deploy the stored services with the images that their tags name now. The spec only has a name.
     #[prost(bool, tag = "50")]
     pub updates_images: bool,
     /// Change nothing if the plan has data to save. The client saves it, and repeats the request without this.
@@ -1240,13 +1242,11 @@ pub struct GetStackRulesResponse {
     /// Those of the last deployment.
     #[prost(message, optional, tag = "20")]
     pub notes: ::core::option::Option<super::super::objects::v1::FileNotes>,
-    /// False from an earlier manager, which would drop fixed addresses and sidecars from a request.
+    /// These three are always true. Without them, a client of 0.5.0 refuses fixed addresses, saves no data and selects no node.
     #[prost(bool, tag = "31")]
     pub knows_fixed_addresses: bool,
-    /// Whether the manager knows `stops_for_saving`.
     #[prost(bool, tag = "30")]
     pub plans_saving: bool,
-    /// Whether the manager knows `node` and `survey`.
     #[prost(bool, tag = "60")]
     pub selects_node: bool,
 }
@@ -1358,9 +1358,6 @@ pub struct RemoveStackRequest {
 pub struct RemoveStackResponse {
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<ChangePlan>,
-    /// Only managers before 0.5.0 fill it, with the volumes that a prune can now remove.
-    #[prost(string, repeated, tag = "2")]
-    pub released_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListDeploymentsRequest {
@@ -1847,7 +1844,7 @@ pub struct ListRoutesResponse {
     pub routes: ::prost::alloc::vec::Vec<RouteStatus>,
     #[prost(message, repeated, tag = "2")]
     pub proxies: ::prost::alloc::vec::Vec<ProxyStatus>,
-    /// Only the ports. Earlier releases do not send them.
+    /// Only the ports.
     #[prost(message, optional, tag = "3")]
     pub settings: ::core::option::Option<super::super::objects::v1::ProxySettings>,
 }
@@ -1857,16 +1854,16 @@ pub struct ListFailingRoutesRequest {}
 pub struct ListFailingRoutesResponse {
     #[prost(message, repeated, tag = "1")]
     pub routes: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
-    /// The reports of KIND_UNTRUSTED_RELAY. In `routes`, 0.4.0 would take them for errors.
+    /// Only 0.5.0 sends this, with the reports of KIND_UNTRUSTED_RELAY.
     #[prost(message, repeated, tag = "2")]
     pub relayed: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteStatus {
-    /// As in the label `swarm.route`, but without the options of feature level 14, which older clients cannot parse.
+    /// As in the label `swarm.route`.
     #[prost(string, tag = "1")]
     pub route: ::prost::alloc::string::String,
-    /// The route with all options, if that differs from `route`.
+    /// Only 0.5.0 sends this, if its `route` lacks some of the options.
     #[prost(string, optional, tag = "20")]
     pub full_route: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "2")]

@@ -48,8 +48,7 @@ pub struct GetStatusResponse {
     /// The platform of the images that the node receives, such as `linux/arm64/v8`.
     #[prost(string, tag = "15")]
     pub platform: ::prost::alloc::string::String,
-    /// The highest feature level of the daemon. Before level 5, it is 0, and the daemon ignores the header
-    /// `swarm-node` in requests for images, volumes, networks and local containers.
+    /// The highest feature level of the daemon.
     #[prost(uint32, tag = "16")]
     pub feature_level: u32,
     /// Settings of `daemon.json` that have no effect. They do not make the node unhealthy.
@@ -58,7 +57,7 @@ pub struct GetStatusResponse {
     /// Another machine is the node whose identity this one has. The state is ERROR.
     #[prost(bool, tag = "230")]
     pub is_copy: bool,
-    /// The list of the node's addresses, starting with `advertise_addr`. Empty before version 0.4.
+    /// The list of the node's addresses, starting with `advertise_addr`.
     #[prost(string, repeated, tag = "18")]
     pub listed_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -357,7 +356,7 @@ pub struct RestoreOptions {
     /// The repository from which the state has come, if any. Scheduled backups continue there.
     #[prost(message, optional, tag = "5")]
     pub source: ::core::option::Option<super::super::objects::v1::Repository>,
-    /// The restored swarm writes to no repository. Daemons before feature level 13 ignore this.
+    /// The restored swarm writes to no repository.
     #[prost(bool, tag = "6")]
     pub is_drill: bool,
 }
@@ -1722,8 +1721,7 @@ pub mod images_server {
             &self,
             request: Request<Streaming<LoadRequest>>,
         ) -> Result<Response<LoadResponse>, Status>;
-        /// Loads the only image of an archive under a new name. This is not an option of `Load`, because an
-        /// earlier daemon would ignore that option, and set the names of the archive.
+        /// Loads the only image of an archive under a new name. The names in the archive are not set.
         async fn load_as(
             &self,
             request: Request<Streaming<LoadAsRequest>>,

@@ -127,7 +127,8 @@ pub struct MemoryReport {
         u64,
     >,
 }
-/// The response to ConfirmEndpoints. An agent that gives it also sends one at the start of its session.
+/// The response to ConfirmEndpoints. An agent also sends one at the start of its session, without which a leader
+/// of 0.5.0 requests none.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndpointsApplied {}
 /// All containers without a service that are on networks of the swarm. The next message of this kind follows the
@@ -198,7 +199,7 @@ pub struct Register {
     /// The tasks that run, and have no order to stop. A node that was down may keep them. Not stored.
     #[prost(string, repeated, tag = "221")]
     pub running_task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Changes with each boot of the machine. An agent that sends it answers ConfirmPresence. Not stored.
+    /// Changes with each boot of the machine. Not stored.
     #[prost(string, tag = "230")]
     pub boot_id: ::prost::alloc::string::String,
 }
@@ -308,9 +309,6 @@ pub struct ImageSource {
     pub node_id: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub addr: ::prost::alloc::string::String,
-    /// The first of the two logins below that exists. Releases before 0.4.0 only have this field.
-    #[prost(bytes = "vec", tag = "4")]
-    pub credentials: ::prost::alloc::vec::Vec<u8>,
     /// Positions in `unused_images` of the images that no task and no service needs.
     #[prost(uint32, repeated, tag = "5")]
     pub removable_images: ::prost::alloc::vec::Vec<u32>,
@@ -733,7 +731,6 @@ pub struct NodeNotice {
     pub leases: ::prost::alloc::vec::Vec<super::super::objects::v1::Lease>,
     #[prost(message, repeated, tag = "232")]
     pub restore_tests: ::prost::alloc::vec::Vec<RestoreTestOrder>,
-    /// Absent if the leader is of a release that does not know owners.
     #[prost(message, optional, tag = "240")]
     pub volume_owners: ::core::option::Option<OwnerList>,
     /// How long the node keeps the logs of removed tasks, in nanoseconds. Absent means the default.
@@ -866,8 +863,7 @@ pub struct Routing {
     /// Present if proxies must report the requests of the service, every second.
     #[prost(uint64, optional, tag = "4")]
     pub counted_since: ::core::option::Option<u64>,
-    /// Has all routes instead of `routes` if one of them has an option of feature level 14. An older node then knows no
-    /// route of the service, and so cannot serve a protected one openly.
+    /// Only 0.5.0 sends this, instead of `routes`, if a route has an option such as `auth`.
     #[prost(string, repeated, tag = "5")]
     pub later_routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -876,7 +872,7 @@ pub struct Routing {
 pub struct FailingRoutes {
     #[prost(message, repeated, tag = "1")]
     pub routes: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
-    /// The reports of KIND_UNTRUSTED_RELAY. In `routes`, 0.4.0 would take them for errors.
+    /// Only 0.5.0 sends this, with the reports of KIND_UNTRUSTED_RELAY.
     #[prost(message, repeated, tag = "2")]
     pub relayed: ::prost::alloc::vec::Vec<super::super::objects::v1::FailingRoute>,
 }

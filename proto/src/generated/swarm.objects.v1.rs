@@ -8,7 +8,7 @@ pub struct Meta {
     pub created_at: u64,
     #[prost(uint64, tag = "3")]
     pub updated_at: u64,
-    /// The first version, which orders objects by age. 0 for the objects of earlier releases.
+    /// The first version, which orders objects by age. 0 for objects that were stored without it.
     #[prost(uint64, tag = "4")]
     pub created_version: u64,
 }
@@ -28,7 +28,7 @@ pub struct Service {
     pub update_status: ::core::option::Option<UpdateStatus>,
     #[prost(message, optional, tag = "80")]
     pub endpoint: ::core::option::Option<Endpoint>,
-    /// The one of `logins` for the registry of its image. Releases before 0.4.0 only have this field.
+    /// Never written. State stored before `logins` has one login here, which the store migrates.
     #[prost(bytes = "vec", tag = "90")]
     pub registry_auth: ::prost::alloc::vec::Vec<u8>,
     /// Credentials by registry, encrypted with the content key of the cluster. Never part of a response.
@@ -362,13 +362,13 @@ pub struct UpdateStatus {
     pub completed_at: u64,
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
-    /// The failure that has paused the update or rolled it back. Earlier releases only keep the message.
+    /// The failure that has paused the update or rolled it back. The store derives a missing one from the message.
     #[prost(oneof = "update_status::Cause", tags = "5, 6, 7, 8")]
     pub cause: ::core::option::Option<update_status::Cause>,
 }
 /// Nested message and enum types in `UpdateStatus`.
 pub mod update_status {
-    /// The failure that has paused the update or rolled it back. Earlier releases only keep the message.
+    /// The failure that has paused the update or rolled it back. The store derives a missing one from the message.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Cause {
         #[prost(string, tag = "5")]
@@ -468,7 +468,7 @@ pub struct TaskStatus {
     pub container_status: ::core::option::Option<ContainerStatus>,
     #[prost(uint64, tag = "6")]
     pub applied_at: u64,
-    /// Why the node has failed or rejected the task. Earlier releases only keep the error.
+    /// Why the node has failed or rejected the task. The store derives a missing one from the error.
     #[prost(message, optional, tag = "7")]
     pub cause: ::core::option::Option<TaskCause>,
 }
@@ -961,7 +961,7 @@ pub struct NodeDescription {
     /// The slots and layouts of volumes that are missing, or that a move has locked. Only managers set it.
     #[prost(message, repeated, tag = "204")]
     pub unlisted_volumes: ::prost::alloc::vec::Vec<NodeVolume>,
-    /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
+    /// Drivers of volumes, including `local`.
     #[prost(string, repeated, tag = "203")]
     pub volume_drivers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only managers set it.
@@ -1355,7 +1355,7 @@ pub struct Client {
     /// Only for the role deployer.
     #[prost(message, optional, tag = "5")]
     pub confinement: ::core::option::Option<Confinement>,
-    /// Whether the root CA of its certificate was replaced. Older managers may lose this hint.
+    /// Whether the root CA of its certificate was replaced.
     #[prost(bool, tag = "6")]
     pub is_locked_out: bool,
 }
@@ -1663,7 +1663,7 @@ pub struct Stack {
     pub leaving: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "6")]
     pub deployment: ::core::option::Option<Deployment>,
-    /// False if it keeps the access to nodes that it had with an earlier release.
+    /// Whether the firewall keeps its containers from the nodes.
     #[prost(bool, tag = "7")]
     pub is_firewalled: bool,
     /// Under Compose's rules, the sources of its mounts with data. A value is the ID of a node, or empty.
@@ -2055,7 +2055,6 @@ pub mod request_failure {
         Overloaded = 5,
         Timeout = 6,
         Abandoned = 7,
-        Refused = 8,
         MissingPasswords = 9,
         UntrustedRelay = 10,
     }
@@ -2074,7 +2073,6 @@ pub mod request_failure {
                 Self::Overloaded => "KIND_OVERLOADED",
                 Self::Timeout => "KIND_TIMEOUT",
                 Self::Abandoned => "KIND_ABANDONED",
-                Self::Refused => "KIND_REFUSED",
                 Self::MissingPasswords => "KIND_MISSING_PASSWORDS",
                 Self::UntrustedRelay => "KIND_UNTRUSTED_RELAY",
             }
@@ -2090,7 +2088,6 @@ pub mod request_failure {
                 "KIND_OVERLOADED" => Some(Self::Overloaded),
                 "KIND_TIMEOUT" => Some(Self::Timeout),
                 "KIND_ABANDONED" => Some(Self::Abandoned),
-                "KIND_REFUSED" => Some(Self::Refused),
                 "KIND_MISSING_PASSWORDS" => Some(Self::MissingPasswords),
                 "KIND_UNTRUSTED_RELAY" => Some(Self::UntrustedRelay),
                 _ => None,
@@ -2316,6 +2313,7 @@ pub struct BackupResult {
     pub error: ::prost::alloc::string::String,
     #[prost(uint64, tag = "8")]
     pub served_requests: u64,
+    /// Never written. State stored before `health` has the time of the last check here, which the store migrates.
     #[prost(uint64, tag = "9")]
     pub pruned_at: u64,
     #[prost(uint64, tag = "10")]

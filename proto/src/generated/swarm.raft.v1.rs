@@ -196,7 +196,7 @@ pub struct Refusal {
     /// The leader, if the rejecting member knows it.
     #[prost(message, optional, tag = "3")]
     pub leader: ::core::option::Option<Member>,
-    /// The values in `detail`. Members before version 0.4 do not send them.
+    /// The values in `detail`.
     #[prost(oneof = "refusal::Values", tags = "4, 5")]
     pub values: ::core::option::Option<refusal::Values>,
 }
@@ -286,7 +286,7 @@ pub mod refusal {
             }
         }
     }
-    /// The values in `detail`. Members before version 0.4 do not send them.
+    /// The values in `detail`.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Values {
         /// With QUORUM_LOSS.
@@ -403,16 +403,6 @@ pub mod raft_client {
         ) -> Opening<AppendEntriesResponse> {
             self.0.open("/swarm.raft.v1.Raft/AppendEntries", Requests::stream(requests))
         }
-        pub fn heartbeat(
-            &self,
-            request: AppendEntriesRequest,
-        ) -> Call<AppendEntriesResponse> {
-            self.0
-                .call(
-                    "/swarm.raft.v1.Raft/Heartbeat",
-                    Requests::single(Box::new(request)),
-                )
-        }
         pub fn vote(&self, request: VoteRequest) -> Call<VoteResponse> {
             self.0.call("/swarm.raft.v1.Raft/Vote", Requests::single(Box::new(request)))
         }
@@ -495,11 +485,6 @@ pub mod raft_server {
             &self,
             request: Request<Streaming<AppendEntriesRequest>>,
         ) -> Result<Response<Responses<AppendEntriesResponse>>, Status>;
-        /// A request without entries, from earlier versions. Others send their heartbeats on a stream.
-        async fn heartbeat(
-            &self,
-            request: Request<AppendEntriesRequest>,
-        ) -> Result<Response<AppendEntriesResponse>, Status>;
         async fn vote(
             &self,
             request: Request<VoteRequest>,
@@ -559,9 +544,6 @@ pub mod raft_server {
             match call.path() {
                 "/swarm.raft.v1.Raft/AppendEntries" => {
                     call.stream(self, Self::append_entries, many)
-                }
-                "/swarm.raft.v1.Raft/Heartbeat" => {
-                    call.single(self, Self::heartbeat, one)
                 }
                 "/swarm.raft.v1.Raft/Vote" => call.single(self, Self::vote, one),
                 "/swarm.raft.v1.Raft/PreVote" => call.single(self, Self::pre_vote, one),

@@ -35,7 +35,7 @@ pub struct Transaction {
     pub now: u64,
     #[prost(message, repeated, tag = "2")]
     pub actions: ::prost::alloc::vec::Vec<Action>,
-    /// For the events only: applying a transaction ignores both, as earlier versions do.
+    /// For the events only: applying a transaction ignores both.
     #[prost(message, optional, tag = "3")]
     pub author: ::core::option::Option<super::super::events::v1::Author>,
     #[prost(message, repeated, tag = "4")]
@@ -43,15 +43,9 @@ pub struct Transaction {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Action {
-    /// Takes the place of the action. That is then one without an effect, for managers of earlier versions.
-    #[prost(message, optional, tag = "290")]
-    pub rollout: ::core::option::Option<ServiceRollout>,
-    /// Takes the place of the action too.
-    #[prost(message, optional, tag = "300")]
-    pub tag_lookup: ::core::option::Option<TagLookup>,
     #[prost(
         oneof = "action::Action",
-        tags = "1, 2, 3, 4, 5, 6, 7, 80, 81, 140, 141, 160, 270"
+        tags = "1, 2, 3, 4, 5, 6, 7, 80, 81, 140, 141, 160, 270, 290, 300"
     )]
     pub action: ::core::option::Option<action::Action>,
 }
@@ -87,6 +81,11 @@ pub mod action {
         Recover(super::Recovery),
         #[prost(message, tag = "270")]
         Scale(super::ServiceScale),
+        /// In stored logs, a `task_desired` without an effect can precede these two. The last field of a oneof wins.
+        #[prost(message, tag = "290")]
+        Rollout(super::ServiceRollout),
+        #[prost(message, tag = "300")]
+        TagLookup(super::TagLookup),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -237,13 +236,12 @@ pub struct Snapshot {
     #[prost(uint64, tag = "1")]
     pub index: u64,
     /// Each one is an encoded Object: with 100,000 tasks, converting one after the other saves much time
-    /// and memory. Tasks come last, ordered by ID. From feature level 4 on, they omit the current spec of
-    /// their service.
+    /// and memory. Tasks come last, ordered by ID. They omit the current spec of their service.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub objects: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(message, repeated, tag = "3")]
     pub last_allocated: ::prost::alloc::vec::Vec<LastAllocated>,
-    /// Feature level of the cluster. Earlier versions cannot decode all objects.
+    /// Feature level of the cluster. A daemon with a lower level refuses the snapshot.
     #[prost(uint32, tag = "4")]
     pub feature_level: u32,
     #[prost(message, repeated, tag = "260")]

@@ -89,7 +89,9 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self { channel, limits: Limits::default(), metadata: MetadataMap::new() }
+        let mut metadata = MetadataMap::new();
+        metadata.insert(crate::LEVEL_KEY, types::FEATURE_LEVEL.into());
+        Self { channel, limits: Limits::default(), metadata }
     }
 
     pub(crate) fn limit_received(&mut self, bytes: usize) {

@@ -217,7 +217,6 @@ fn backups() -> Backups {
         pause: Duration::from_millis(3),
         error: "full".into(),
         served_requests: 4,
-        pruned_at: Timestamp(5),
         counter: 6,
         is_final: true,
         health: Health { revision: 1, damage: Some("pack".into()), ..Health::default() },
@@ -271,7 +270,6 @@ fn access() -> types::access::Access {
         confinement: Some(types::deployer::Confinement {
             stacks: vec!["shop".into()],
             grants: vec!["exec".into()],
-            is_firewalled: true,
         }),
         created_at: Timestamp(4),
         expires_at: Timestamp(5),

@@ -335,19 +335,3 @@ fn task_roundtrips() {
         assert_eq!(Task::try_from(objects::Task::from(&task)), Ok(task));
     }
 }
-
-#[test]
-fn a_login_without_a_registry_belongs_to_that_of_the_image() {
-    let with_image = |mut service: types::Service, image: &str| {
-        std::sync::Arc::make_mut(&mut service.spec.task).container.image = image.into();
-        objects::Service::from(&service)
-    };
-    let service = types::Service::new(types::ServiceId::MIN, types::ServiceSpec::default());
-    let old = objects::Service { registry_auth: vec![7], ..with_image(service, "a.test/web") };
-    let migrated = types::Service::try_from(old).unwrap();
-    // An older manager only reads `registry_auth`, which must not follow to another registry.
-    assert_eq!(with_image(migrated.clone(), "a.test/db").registry_auth, [7]);
-    let moved = with_image(migrated, "b.test/web");
-    assert!(moved.registry_auth.is_empty());
-    assert_eq!(with_image(moved.try_into().unwrap(), "a.test/web").registry_auth, [7]);
-}

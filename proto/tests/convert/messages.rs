@@ -41,7 +41,6 @@ fn container_request_roundtrips() {
             confinement: Some(types::deployer::Confinement {
                 stacks: vec!["shop".into()],
                 grants: vec!["exec".into()],
-                is_firewalled: true,
             }),
         };
         let message = dispatcher::ContainerRequest::from(&request);
@@ -174,23 +173,26 @@ fn risk_of_a_newer_manager_is_kept() {
 }
 
 #[test]
-fn older_nodes_know_no_route_of_a_service_with_a_protected_one() {
+fn protected_routes_arrive_in_either_field() {
     use types::endpoint_table::{Routing, ServiceEndpoint};
-    for (label, known) in [("a.test a.test/x", 2), ("a.test a.test/x,auth=secret:s", 0)] {
-        let service = ServiceEndpoint {
-            service: types::ServiceId::from_number(1),
-            name: "web".to_owned(),
-            mode: types::network::EndpointMode::Vip,
-            affinity: types::network::Affinity::None,
-            ports: vec![],
-            own_addresses: vec![],
-            virtual_ips: vec![],
-            aliases: vec![],
-            candidate_share: 0,
-            routing: Routing { routes: types::route::list(label).unwrap(), ..Routing::default() },
-        };
-        let message = dispatcher::ServiceEndpoint::from(&service);
-        assert_eq!(message.routing.as_ref().unwrap().routes.len(), known);
+    let routes = types::route::list("a.test a.test/x,auth=secret:s").unwrap();
+    let service = ServiceEndpoint {
+        service: types::ServiceId::from_number(1),
+        name: "web".to_owned(),
+        mode: types::network::EndpointMode::Vip,
+        affinity: types::network::Affinity::None,
+        ports: vec![],
+        own_addresses: vec![],
+        virtual_ips: vec![],
+        aliases: vec![],
+        candidate_share: 0,
+        routing: Routing { routes, ..Routing::default() },
+    };
+    let sent = dispatcher::ServiceEndpoint::from(&service);
+    let mut moved = sent.clone();
+    let routing = moved.routing.as_mut().unwrap();
+    routing.later_routes = std::mem::take(&mut routing.routes);
+    for message in [sent, moved] {
         assert_eq!(ServiceEndpoint::try_from(message).unwrap(), service);
     }
 }

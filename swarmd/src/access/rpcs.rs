@@ -68,7 +68,6 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(volume_transfer::READ_VOLUMES, NODES),
         unrecorded(node::ANNOUNCE_MANAGERS, MANAGERS),
         unrecorded(raft::APPEND_ENTRIES, MANAGERS),
-        unrecorded(raft::HEARTBEAT, MANAGERS),
         unrecorded(raft::VOTE, MANAGERS),
         unrecorded(raft::PRE_VOTE, MANAGERS),
         unrecorded(raft::INSTALL_SNAPSHOT, MANAGERS),

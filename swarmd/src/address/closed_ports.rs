@@ -12,8 +12,7 @@ const NODES: &str = "NODES";
 #[derive(Clone, Copy)]
 pub(crate) struct NodeTraffic {
     pub(crate) is_mesh: bool,
-    /// `None` if the manager is too old to name it. The default port is checked then.
-    pub(crate) data_path_port: Option<u16>,
+    pub(crate) data_path_port: u16,
     pub(crate) wireguard_port: u16,
 }
 
@@ -22,7 +21,7 @@ impl From<&GetRootCertificateResponse> for NodeTraffic {
         let port = |number: Option<u32>| number.and_then(|number| u16::try_from(number).ok());
         Self {
             is_mesh: response.is_mesh,
-            data_path_port: port(response.data_path_port),
+            data_path_port: port(response.data_path_port).unwrap_or(DATA_PATH_PORT_DEFAULT),
             wireguard_port: port(response.wireguard_port).unwrap_or(WIREGUARD_PORT_DEFAULT),
         }
     }
@@ -41,8 +40,7 @@ pub(crate) async fn warnings(
         // All other traffic passes WireGuard, to whose port only managers must admit packets.
         ports.extend(manager_port.map(|_| format!("{}/udp", traffic.wireguard_port)));
     } else {
-        let data_path_port = traffic.data_path_port.unwrap_or(DATA_PATH_PORT_DEFAULT);
-        let udp = [GOSSIP_PORT, data_path_port, traffic.wireguard_port];
+        let udp = [GOSSIP_PORT, traffic.data_path_port, traffic.wireguard_port];
         ports.push(format!("{IMAGE_PORT}/tcp"));
         ports.extend(udp.map(|port| format!("{port}/udp")));
     }

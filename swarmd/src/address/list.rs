@@ -1,6 +1,6 @@
 //! The list of addresses at which other nodes reach this one whenever it is a manager.
 //!
-//! The list starts with the advertise address, by which Raft and earlier releases know the manager.
+//! The list starts with the advertise address, by which Raft knows the manager.
 //! Stored addresses follow, such as that of a NAT. Unless the user has chosen the addresses, the
 //! list ends with those that the machine has at the moment:
 //!

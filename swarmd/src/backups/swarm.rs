@@ -292,9 +292,7 @@ impl<'a> SwarmBackup<'a> {
         occasion: Occasion,
     ) -> Next {
         let repository = repository(destination, SWARM_REPOSITORY);
-        let next = self.job(&repository).care(&mut result.health, occasion).await;
-        result.pruned_at = result.health.checked_at;
-        next
+        self.job(&repository).care(&mut result.health, occasion).await
     }
 }
 

@@ -75,11 +75,7 @@ impl Scrape {
             text::encode(&mut out, &registry).expect("writing to a string cannot fail");
             Exposition::new(out)
         };
-        match tokio::task::spawn_blocking(write).await {
-            Ok(metrics) => metrics,
-            // The error is a panic, because the runtime only cancels the task when it shuts down.
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        background::blocking(write).await
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::blocking;
 use failure::chain;
 use manager::store::{self, Propose as _};
 use tokio::net::TcpListener;
@@ -18,7 +19,6 @@ use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCaus
 use super::repair;
 use crate::Error;
 use crate::address::advertise::{self, bind_listener};
-use crate::environment::blocking;
 use crate::node::certificate::{self, Issued, RenewError};
 use crate::node::dialer::{AgentDialer, reachable_addr};
 use crate::node::disk;
@@ -267,7 +267,7 @@ impl NodeActor {
         let files = self.environment.files.clone();
         let to_save = identity.clone();
         let premature = self.tls.identity().filter(|old| Timestamp::now() < old.not_before());
-        let saving = blocking(move || {
+        let saving = blocking(move || -> Result<_, Error> {
             if let Some(old) = premature {
                 files.keep(&old)?;
             }
@@ -396,7 +396,7 @@ impl NodeActor {
     pub(super) async fn delete_raft_log(&mut self) {
         let copied = if self.must_archive_log { self.copy_state().await } else { Ok(()) };
         let environment = self.environment.clone();
-        let deleted = blocking(move || {
+        let deleted = blocking(move || -> Result<_, Error> {
             copied?;
             environment.state_dir.remove_raft()?;
             environment.files.update_headers(|file| {

@@ -224,8 +224,7 @@ async fn on_disk<T: Send + 'static>(
     work: impl FnOnce(&NodeFiles) -> Result<T, FilesError> + Send + 'static,
 ) -> Result<T, Error> {
     let files = files.clone();
-    let done = tokio::task::spawn_blocking(move || work(&files));
-    Ok(done.await.map_err(|_| Error::Stopping)??)
+    Ok(background::blocking(move || work(&files)).await?)
 }
 
 /// Returns the keys for the log and snapshots: the current one, which is created if missing, and

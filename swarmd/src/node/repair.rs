@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use background::blocking;
 use failure::chain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -15,7 +16,6 @@ use types::NodeRole;
 use super::actor::NodeActor;
 use super::facts::Membership;
 use crate::Error;
-use crate::environment::blocking;
 use crate::node::certificate;
 use crate::node::running_manager::RunningManager;
 

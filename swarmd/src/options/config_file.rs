@@ -121,14 +121,6 @@ impl ConfigFile {
                 return Ok(());
             }
         };
-        // An invalid `ip` is only a warning, so that a file with which an older daemon started
-        // does not prevent the start after an upgrade.
-        if key == "ip"
-            && value.as_str().is_none_or(|text| text.parse::<std::net::IpAddr>().is_err())
-        {
-            self.ignore(key, &format!("{value} is not an IP address"));
-            return Ok(());
-        }
         // One entry for each repetition of the option; `None` is a switch without a value.
         let values: Vec<Option<String>> = match key {
             "hosts" => {

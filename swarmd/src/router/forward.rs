@@ -17,10 +17,6 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
-use types::feature_level::{
-    COMPOSE_LEVEL, IMAGE_ARCHIVES_LEVEL, MACHINE_REQUESTS_LEVEL, STACK_NODE_LEVEL,
-    STACK_VOLUMES_LEVEL,
-};
 use types::image::Reference;
 use types::{ContainerRequest, NodeId, TaskId};
 
@@ -35,7 +31,6 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
 const COMPARE_FILES: &str = "Volumes/CompareFiles";
-const IMPORT_FROM_DOCKER: &str = "Volumes/ImportFromDocker";
 const LIST_TRASH: &str = "Volumes/ListTrash";
 const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
 const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
@@ -249,16 +244,6 @@ impl ContainerRouter {
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
         let is_machine_request = is_for_machine(&request);
-        if is_machine_request {
-            let level = match description.method.as_str() {
-                LOAD_AS | SAVE => IMAGE_ARCHIVES_LEVEL,
-                COMPARE_FILES | STAGE_FILES => COMPOSE_LEVEL,
-                REMOVE_OF_STACK => STACK_VOLUMES_LEVEL,
-                IMPORT_FROM_DOCKER => STACK_NODE_LEVEL,
-                _ => MACHINE_REQUESTS_LEVEL,
-            };
-            api.check_machine_requests(node.id, level).map_err(status::of)?;
-        }
         let connection_permit = self.forward_permits.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "this manager already has {CONTAINER_REQUESTS_MAX} connections to containers: use \

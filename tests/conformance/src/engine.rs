@@ -118,7 +118,7 @@ impl Engine {
         let host = format!("unix://{}", self.node().socket().display());
         command.args(["-ec", &format!("umask 022\n{script}")]);
         command.env("SWARMCTL", &self.lab.programs().swarmctl);
-        command.env("SWARMCTL_HOST", host).current_dir(self.dir());
+        command.env("SWARM_HOST", host).current_dir(self.dir());
         command
     }
 

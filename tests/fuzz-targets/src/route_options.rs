@@ -24,10 +24,7 @@ pub(crate) fn route_options(data: &[u8]) {
 /// The target never runs bcrypt, which can take a second.
 pub(crate) fn password_file(data: &[u8]) {
     let parsed = passwords::parse(data);
-    let Ok(text) = str::from_utf8(data) else {
-        assert!(parsed.is_err(), "a file must be UTF-8");
-        return;
-    };
+    let text = types::text_file::decode(data);
     let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let converted = passwords::parse(from_windows.as_bytes());
     assert_eq!(parsed.is_ok(), converted.is_ok());

@@ -334,7 +334,6 @@ impl Node {
     pub fn ctl_command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.programs.swarmctl);
         command.arg("-H").arg(format!("unix://{}", self.socket().display())).args(args);
-        command.env_remove("SWARMCTL_HOST");
         command
     }
 

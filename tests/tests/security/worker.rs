@@ -114,8 +114,11 @@ struct Session {
 impl Session {
     async fn open(channel: &Channel) -> Self {
         let (sender, messages) = mpsc::channel(QUEUE_LENGTH);
-        let description =
-            objects::NodeDescription { hostname: "hostile".to_owned(), ..Default::default() };
+        let description = objects::NodeDescription {
+            hostname: "hostile".to_owned(),
+            feature_level: types::FEATURE_LEVEL,
+            ..Default::default()
+        };
         let register = wire::Register { description: Some(description), ..Default::default() };
         sender.send(envelope(agent_message::Message::Register(register))).await.unwrap();
         let client = DispatcherClient::new(channel.clone());

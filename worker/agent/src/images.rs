@@ -194,15 +194,13 @@ impl SessionSources {
     /// The logins in a response. They belong to the image that it names, because it can be the late
     /// response to another request for the same task.
     fn decrypt_logins(&self, wanted: &WantedImage<'_>, source: &wire::ImageSource) -> Vec<Login> {
-        let (image, of_service) = match (source.image.parse(), wanted) {
-            (Ok(image), _) => (image, &source.service_login),
-            // A leader before 0.4.0 names no image, and always sends the login for that of the task.
-            (Err(_), WantedImage::OfTask(..)) => (wanted.name().clone(), &source.credentials),
-            (Err(_), WantedImage::Other(..)) => return vec![],
-        };
+        let Ok(image) = source.image.parse() else { return vec![] };
         let task = wanted.task();
         let mut logins = vec![];
-        let sent = [(LoginOwner::Service, of_service), (LoginOwner::Swarm, &source.swarm_login)];
+        let sent = [
+            (LoginOwner::Service, &source.service_login),
+            (LoginOwner::Swarm, &source.swarm_login),
+        ];
         for (owner, sealed) in sent.into_iter().filter(|(_, sealed)| !sealed.is_empty()) {
             match self.contents.open_credentials(task, sealed) {
                 Ok(json) => logins.push(Login::new(owner, &image, &json)),

@@ -8,8 +8,8 @@
 //! - Files keep the tasks ([`task_records`]) and the addresses on the cluster's networks
 //!   ([`endpoint_store`]) across a restart.
 //! - A session also carries container output ([`logs`]), CPU usage ([`load`]), events
-//!   ([`event_outbox`], [`audit_backlog`]), settings ([`notice`]), addresses of local containers
-//!   ([`attaching`]) and [`permissions`] for requests such as `exec`.
+//!   ([`event_outbox`], [`audit_backlog`]), settings ([`notice`]), addresses of local containers,
+//!   and [`permissions`] for requests such as `exec`.
 //! - Without a session, the node learns of new managers through an [`announcement`].
 //! - A machine that the leader refuses as a [`copy`] of another one runs no tasks.
 //!
@@ -19,7 +19,6 @@
 mod agent;
 mod announcement;
 mod assignments;
-mod attaching;
 mod audit_backlog;
 mod content;
 mod copy;

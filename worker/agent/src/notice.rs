@@ -32,8 +32,7 @@ pub struct NodeNotice {
     pub restore_tests: Vec<TestOrder>,
     /// The leases that this node renews, or ends if their duration is zero.
     pub leases: Vec<Lease>,
-    /// `None` if the leader is of a release that does not know the owners of volumes.
-    pub volume_owners: Option<Arc<OwnerList>>,
+    pub volume_owners: Arc<OwnerList>,
 }
 
 impl TryFrom<wire::NodeNotice> for NodeNotice {
@@ -60,7 +59,7 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
                 .map(TryInto::try_into)
                 .collect::<Result<_, _>>()?,
             leases: notice.leases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-            volume_owners: notice.volume_owners.map(|list| Arc::new(list.into())),
+            volume_owners: Arc::new(notice.volume_owners.unwrap_or_default().into()),
         })
     }
 }

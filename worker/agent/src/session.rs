@@ -39,7 +39,6 @@ use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
 use crate::announcement::wait_for_later_recovery;
 use crate::assignments::{ApplyMode, Cursor};
-use crate::attaching::Attaching;
 use crate::endpoint_store::EndpointStore;
 use crate::event_outbox::Outbox;
 use crate::images::{self, ImageRequests};
@@ -135,12 +134,12 @@ pub(crate) async fn run(
         last_message_at: Instant::now(),
         network_checks: JoinSet::new(),
         confirmation: JoinSet::new(),
-        address_requests: Attaching::default(),
+        address_request: None,
         load: LoadMeter::default(),
         memory: MemoryMeter::default(),
         route_keys: RouteKeys::default(),
     };
-    // An initial `EndpointsApplied` shows the leader that this agent supports `ConfirmEndpoints`.
+    // previous release: its leader only sends `ConfirmEndpoints` to agents that begin with this.
     session.confirm_endpoints();
     session.context.tasks.shared.outbox.resend();
     session.context.event_outbox.begin_session();
@@ -171,8 +170,8 @@ struct Session<'a> {
     network_checks: JoinSet<wire::NetworksChecked>,
     /// Waits until the networks use the endpoint table, after the last `ConfirmEndpoints`.
     confirmation: JoinSet<()>,
-    /// Requests for the addresses of local containers on networks of the swarm.
-    address_requests: Attaching,
+    /// The local containers whose addresses were requested. The leader handles one request at a time.
+    address_request: Option<ConnectedContainers>,
     load: LoadMeter,
     memory: MemoryMeter,
     route_keys: RouteKeys,
@@ -242,12 +241,10 @@ impl Session<'_> {
                 load = self.memory.next(&executor) => self.send(agent_message::Message::Load(load)),
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
-                Ok(()) = containers.changed(), if self.address_requests.is_ready() => {
+                Ok(()) = containers.changed(), if self.address_request.is_none() => {
                     let containers = containers.borrow_and_update().clone();
                     self.send_containers(&containers)
                 }
-                // The leader now counts as too old, which enables the arm above again.
-                () = self.address_requests.expired() => Ok(()),
             };
             if let Err(ended) = result {
                 return ended;
@@ -313,15 +310,13 @@ impl Session<'_> {
                 self.context.permissions.add(permission);
             }
             Some(manager_message::Message::EventsAck(ack)) => {
-                // Leaders that acknowledge events are recent enough to attach containers too.
-                self.address_requests.confirm_support();
                 self.context.event_outbox.acknowledge(ack.sequence);
             }
             Some(manager_message::Message::ContainersAttached(response)) => {
                 // An invalid entry is skipped, so that the other containers get their addresses.
                 let entries = response.containers.into_iter();
                 let attached = entries.filter_map(|entry| entry.try_into().ok()).collect();
-                if let Some(requested) = self.address_requests.record_response() {
+                if let Some(requested) = self.address_request.take() {
                     self.context.networks.set_attachments(&requested, attached);
                 }
             }
@@ -348,13 +343,9 @@ impl Session<'_> {
     }
 
     /// Requests addresses for the local containers on networks of the swarm, once they are known.
-    /// If the leader is too old for that, the containers are refused.
     fn send_containers(&mut self, containers: &ConnectedContainers) -> Result<(), Ended> {
         let Some(by_id) = containers else { return Ok(()) };
-        if let Err(refusals) = self.address_requests.request(containers, Instant::now()) {
-            self.context.networks.set_attachments(containers, refusals);
-            return Ok(());
-        }
+        self.address_request = Some(containers.clone());
         let message =
             wire::ConnectedContainers { containers: by_id.values().map(Into::into).collect() };
         self.send(agent_message::Message::ConnectedContainers(message))

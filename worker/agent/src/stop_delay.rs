@@ -7,8 +7,8 @@ use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::network::{NetworkAttachment, TASK_DNS_TTL_SECS};
 
 /// Time for connections that are in flight, and for nodes to remove the task from their load
-/// balancers. The leader holds back a stop until the nodes confirm that removal, but older daemons
-/// cannot confirm it. They change their rules within 500 ms unless overloaded.
+/// balancers. The leader holds back a stop until the nodes confirm that removal, but its wait is
+/// limited. A node changes its rules within 500 ms unless it is overloaded.
 const PROPAGATION_TIME: Duration = Duration::from_millis(750);
 
 /// The time between the request to stop a running task and its stop signal.

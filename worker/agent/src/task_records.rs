@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn records_of_earlier_versions_are_readable() {
-        // Each directory is a copy of the records that an older daemon has written.
+        // Each directory is a copy of the records that one release has stored.
         for (release, dir) in stored::copies(&["manager/run/tasks"]) {
             let files = Files::in_dir(dir.path().join("tasks"));
             for name in files.names().unwrap() {

@@ -289,7 +289,7 @@ fn rejected_status(error: &proto::ConvertError, system: &System) -> TaskStatus {
 }
 
 /// Whether the stored status differs from the observed one, apart from the manager's timestamp
-/// and the cause, which an older manager drops.
+/// and the cause, which the store derives from the error if it is missing.
 fn needs_report(observed: &TaskStatus, stored: &TaskStatus) -> bool {
     // Before the agent has accepted a task, its status belongs to the managers.
     observed.state > TaskState::Assigned

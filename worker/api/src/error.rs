@@ -81,7 +81,7 @@ impl From<selection::Error> for Error {
 impl From<&runtime::Error> for Error {
     fn from(error: &runtime::Error) -> Self {
         let kind = match error {
-            // The container has ended, or an older daemon has started it and it must be replaced.
+            // The container has ended, or its shim lacks the request and it must be replaced.
             runtime::Error::Ended(_) | runtime::Error::EarlierVersion(_) => ErrorKind::Conflict,
             _ => ErrorKind::Internal,
         };

@@ -41,7 +41,7 @@ const COPIES_MAX: usize = 64;
 /// The time for which a copy stays after its last build.
 pub(crate) const UNUSED_MAX: Duration = Duration::from_hours(24);
 /// Starts the name of each copy. Those of version 0.4 and earlier lack it, and have whole contexts.
-const NAME_PREFIX: &str = "read-";
+pub(crate) const NAME_PREFIX: &str = "read-";
 /// Size up to which a transferred file waits in memory, because the copy may have it already.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
 /// Names of the directory with the files of a copy, and of the index and the lock next to it.
@@ -163,13 +163,11 @@ pub(crate) fn remove_unused(
     Ok(())
 }
 
-/// Removes the whole contexts that earlier versions have left, and the locks of removed copies. No
-/// build may run. Blocks.
-pub(crate) fn remove_leftovers(directory: &Path) -> std::io::Result<()> {
+/// Removes the locks of removed copies. No build may run. Blocks.
+pub(crate) fn remove_unused_locks(directory: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        let is_copy = entry.file_name().to_string_lossy().starts_with(NAME_PREFIX);
-        if !is_copy || !entry.path().join(FILES).exists() {
+        if !entry.path().join(FILES).exists() {
             remove_tree(&entry.path())?;
         }
     }
@@ -393,7 +391,8 @@ mod tests {
         let earlier = dir.path().join("0123456789abcdef0123456789abcdef-0/files");
         std::fs::create_dir_all(&earlier).unwrap();
         std::fs::write(earlier.join("password"), "secret").unwrap();
-        remove_leftovers(dir.path()).unwrap();
+        crate::migrate::remove_whole_contexts(dir.path()).unwrap();
+        remove_unused_locks(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
         assert!(kept.exists());
     }

@@ -40,6 +40,7 @@ mod exchange;
 mod fetch;
 mod job;
 mod layer;
+mod migrate;
 mod mode;
 mod plan;
 mod platform;

@@ -73,8 +73,10 @@ impl BuildResources {
         // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
         // The node must start even then. What remains here expires like any other copy.
-        if let Err(error) = context::remove_leftovers(&directory.join(CONTEXTS_DIR)) {
-            tracing::warn!(%error, "failed to remove the build contexts of earlier versions");
+        let contexts = directory.join(CONTEXTS_DIR);
+        let migrated = crate::migrate::remove_whole_contexts(&contexts);
+        if let Err(error) = migrated.and_then(|()| context::remove_unused_locks(&contexts)) {
+            tracing::warn!(%error, "failed to remove unused build contexts");
         }
         Ok(Arc::new(Self {
             step_cache: StepCache::open(directory, images),

@@ -107,7 +107,7 @@ impl ContainerExecutor {
         if is_new {
             return self.mount_files(task, plan, Setup::FirstStart).await;
         }
-        // No volume of an older container is filled from the image, so the setup has nothing to do.
+        // No volume of an existing container is filled from the image, so the setup has nothing to do.
         for request in &mut plan.volumes {
             request.options.no_copy = true;
         }

@@ -33,7 +33,7 @@ pub(crate) struct Record {
     pub(crate) volumes: Vec<String>,
     /// The stop signal is stored, because the image that defines it may be removed.
     pub(crate) stop_signal: i32,
-    /// For a shutdown without the daemon. `None` if an older daemon has created the container.
+    /// For a shutdown without the daemon. `None` in records that were stored without it.
     #[serde(default)]
     pub(crate) stop_grace: Option<Duration>,
     /// The adjustment of the OOM score that the container should have: see [`crate::oom`].
@@ -42,7 +42,7 @@ pub(crate) struct Record {
     pub(crate) labels: Labels,
     /// Whether the program may have started. If not, a container that vanishes is created again.
     pub(crate) is_started: bool,
-    /// Zero if an older daemon has created the container.
+    /// Zero in records that were stored without it.
     #[serde(default)]
     pub(crate) created_at: Timestamp,
     /// Zero until the program is started.

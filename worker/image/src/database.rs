@@ -85,24 +85,8 @@ impl Database {
             return Err(Error::DatabaseVersion { path, found: version, known: VERSION });
         }
         let mut database: Self = serde_json::from_slice(&bytes).map_err(damaged)?;
-        database.assume_repo_digests();
+        crate::migrate::database(&mut database);
         Ok(database)
-    }
-
-    /// Fills in the repo digests (`REPOSITORY@DIGEST` of pulls and pushes), which older releases
-    /// did not record. Any name may have been pulled, so each is combined with each digest.
-    fn assume_repo_digests(&mut self) {
-        for (id, image) in &mut self.images {
-            if image.repo_digests.is_some() {
-                continue;
-            }
-            image.repo_digests = Some(vec![]);
-            for digest in image.digests.clone() {
-                for (name, _) in self.names.iter().filter(|(_, image_id)| *image_id == id) {
-                    image.add_repo_digest(name, digest);
-                }
-            }
-        }
     }
 
     /// Replaces the database of the store in `dir`. After an error, the old one remains.
@@ -160,8 +144,8 @@ impl Database {
         Some(Found::Name(reference, id))
     }
 
-    /// Finds an image by the `REPOSITORY@DIGEST` of a pull or push. Earlier releases did not keep
-    /// the manifest that a push had generated, so [`Self::find_reference`] may not know its digest.
+    /// Finds an image by the `REPOSITORY@DIGEST` of a pull or push. A stored image can lack
+    /// the manifest that its push has generated, so [`Self::find_reference`] may not know its digest.
     fn find_repo_digest(&self, reference: &Reference) -> Option<ImageId> {
         let mut images = self.images.iter();
         let found = images.find(|(_, image)| image.repo_digests().any(|known| known == reference));
@@ -224,10 +208,6 @@ impl Database {
         image.was_kept &= origin != TagOrigin::Local;
         let tagged_at = Timestamp::now();
         if is_new {
-            // The origins that are only inferred must keep their time.
-            for (name, _) in self.names.iter().filter(|(_, named)| **named == id) {
-                image.origins.extend(image.origin_of(name).map(|tag| (name.canonical(), tag)));
-            }
             image.tagged_at = Some(tagged_at);
         }
         image.origins.insert(key, TagRecord { origin, tagged_at });

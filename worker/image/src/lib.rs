@@ -33,6 +33,7 @@ mod export;
 mod kept;
 mod layout;
 mod load;
+mod migrate;
 mod options;
 mod packing;
 mod partial;

@@ -31,8 +31,8 @@ pub(crate) struct ImageRecord {
     /// Signatures, starting with the oldest one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) signatures: Vec<Signature>,
-    /// The repositories from which it was pulled or to which it was pushed. `None` only in the
-    /// files of older releases, until reading the database fills it in.
+    /// The repositories from which it was pulled or to which it was pushed. `None` only in a
+    /// stored database, until [`crate::migrate`] fills it in.
     #[serde(default)]
     pub(crate) repo_digests: Option<Vec<RepoDigest>>,
     /// If it was committed from a container, the image of that container.
@@ -60,14 +60,9 @@ pub(crate) struct TagRecord {
 }
 
 impl ImageRecord {
-    /// The origin of one of its names. Releases before 0.4.0 have recorded none, but a name must be
-    /// local if the image was never transferred under its repository.
+    /// The origin of one of its names, if it is known.
     pub(crate) fn origin_of(&self, name: &Reference) -> Option<TagRecord> {
-        self.origins.get(&name.canonical()).copied().or_else(|| {
-            let is_local = !self.repo_digests().any(|known| known.is_same_repository(name));
-            let tagged_at = self.tagged_at.unwrap_or(self.created);
-            is_local.then_some(TagRecord { origin: TagOrigin::Local, tagged_at })
-        })
+        self.origins.get(&name.canonical()).copied()
     }
 
     pub(crate) fn repo_digests(&self) -> impl Iterator<Item = &Reference> {
@@ -106,7 +101,7 @@ impl TryFrom<String> for RepoDigest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LayerRecord {
-    /// The archive of the layer as received. Older releases did not keep it.
+    /// The archive of the layer as received. Layers that were stored without it lack it.
     #[serde(default)]
     pub(crate) archive: Option<ArchiveRecord>,
     /// Total size of its files in bytes.

@@ -435,8 +435,8 @@ fn add_image(database: &mut Database, image: &mut NewImage) {
     }
 }
 
-/// Creates the manifest of an image that was loaded without one. Returns `None` if an older release
-/// has stored a layer without its archive.
+/// Creates the manifest of an image that was loaded without one. Returns `None` if a layer was
+/// stored without its archive.
 fn generate_manifest(image: &NewImage, database: &Database) -> Option<Vec<u8>> {
     let layers = image.diff_ids().iter().map(|layer| {
         let archive = database.layers.get(layer)?.archive?;

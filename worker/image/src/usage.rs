@@ -52,7 +52,7 @@ impl ImageStore {
         let usage_of = |image: ImageSummary| {
             let was_kept = self.dir.state().database.images.get(&image.id)?.was_kept;
             let count = |origin| image.tags.iter().filter(|tag| tag.origin == origin).count();
-            // A name without an origin is from an older release, and may be that of a build.
+            // A name that was stored without an origin may be that of a build.
             let has_own_name =
                 count(TagOrigin::Pulled) + count(TagOrigin::Resolved) < image.names.len();
             let is_copy_of_build = was_kept && image.visibility == Visibility::Unknown;

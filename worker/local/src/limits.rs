@@ -65,7 +65,7 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         check_limits(&new.spec)?;
         for limit in self.discard_unsupported(new).await? {
-            // An older daemon may have accepted the limit, and then it is tolerated.
+            // A limit that the stored container already has is tolerated.
             let mut old_without_limit = old.spec.task.resources.clone();
             discard(limit, &mut old_without_limit);
             let had_limit = old_without_limit != old.spec.task.resources;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use types::network::Mac;
+use types::network::{Mac, mac_text};
 
 use crate::state::{KernelState, Link, LinkKind, LinkName};
 
@@ -123,10 +123,6 @@ impl fmt::Display for Change {
             }
         }
     }
-}
-
-fn mac_text(mac: &Mac) -> String {
-    mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// Returns the changes that turn `observed` into `desired`, in a valid order.

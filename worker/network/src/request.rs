@@ -45,7 +45,7 @@ impl NetworkRequest {
     }
 
     /// Adds the bandwidth limits and blocked destinations from the labels of a container. Invalid
-    /// limits are ignored: only an older daemon, for which they had no meaning, can have stored them.
+    /// limits are ignored: they can only have been stored before these labels had a meaning.
     #[must_use]
     pub fn limited(mut self, labels: &types::Labels) -> Self {
         self.bandwidth = Bandwidth::of(labels).unwrap_or_default();

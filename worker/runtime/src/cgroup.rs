@@ -29,7 +29,7 @@ use crate::syscall::errno_of;
 use hierarchy::{Hierarchy, Version};
 
 pub use change::Unsupported;
-pub(crate) use hierarchy::{CgroupView, FreezerState, Hierarchies, unescape_mountinfo};
+pub(crate) use hierarchy::{CgroupView, FreezerState, Hierarchies};
 pub use usage::{Disk, Limits, Usage};
 
 /// Time limit for the processes of a cgroup to exit, freeze or thaw, and the interval of the check.

@@ -6,9 +6,9 @@
 //! shim has exited. The shim also sends one reply without a request, after the container was
 //! created or has failed, to the socket on its standard input.
 //!
-//! A daemon can be newer or older than the shim of a running container: unknown fields are ignored,
-//! and unknown requests fail without other effects. [`PROTOCOL`] increases with every new request,
-//! and `worker/shim/tests/data` contains the shims of older releases.
+//! A container keeps its shim through any number of upgrades and rollbacks, so this protocol and the
+//! shim's files only gain requests and fields. Unknown fields are ignored, and an unknown request
+//! fails with [`UNKNOWN_REQUEST`] and no other effect. [`PROTOCOL`] increases with every new request.
 //!
 //! A run of a container, where `>` is a request and `<` a reply:
 //!
@@ -28,12 +28,11 @@ use crate::error::RuntimeError;
 use crate::spec::ExecSpec;
 use crate::state::ExitStatus;
 
-/// Version of this protocol. Version 1 is an exception to the rule above: its shims close the
-/// connection after an unknown request.
+/// Version of this protocol.
 pub const PROTOCOL: u32 = 4;
 
-/// The first version with [`Request::Spawn`] and [`Request::Attach`].
-pub const STREAMS_PROTOCOL_VERSION: u32 = 3;
+/// The subject of the error with which a shim refuses a request that it does not know.
+pub const UNKNOWN_REQUEST: &str = "request";
 
 /// Longest request in bytes, which limits the memory that a connection takes in the shim.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -120,7 +119,7 @@ pub enum Reply {
     },
     /// The request has succeeded.
     Done {
-        /// PID of a spawned program on the host. Shims of older releases omit it.
+        /// PID of a spawned program on the host.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pid: Option<i32>,
     },

@@ -112,9 +112,6 @@ pub enum FileError {
     Refused(String),
     #[error("{0}")]
     Failed(String),
-    /// The container's shim comes from an older release, which stored no description of its files.
-    #[error("it was started by an earlier version of swarmd")]
-    EarlierVersion,
 }
 
 type Result<T> = std::result::Result<T, FileError>;

@@ -18,15 +18,13 @@
 //! | 8     | time of reading, in nanoseconds since the epoch                   |
 //! | n     | the text without its newline                                      |
 //!
-//! Older daemons only know the lowest bit of the end field, so they treat 2 (no newline) like 0.
-//!
 //! The format is binary instead of JSON lines, because output can be arbitrary bytes and the shim
 //! does not have to escape it. Each record is appended by a single `write`. After a crash the last
 //! record of a file can be incomplete; its length or checksum reveals this, and it ends the file.
 //!
 //! The first record of a file is a notice with the end field 1 (continued). Its text is a number of
 //! eight bytes: the size of all earlier files, from which readers compute how much they have
-//! missed. No continuation follows, so older daemons never show this notice.
+//! missed. No continuation follows, so the notice is never shown.
 //!
 //! If the user wants it, the shim compresses complete files with gzip: `0000000001` becomes
 //! `0000000001.gz`. A position refers to the original content.

@@ -3,7 +3,7 @@
 //! The fields mean the same as in the OCI runtime specification. The `oci-spec` crate is not used:
 //! it lacks typed choices such as a list of layers, and would add 30 crates to the shim.
 //!
-//! An empty text stands for an absent value, because shims of earlier releases share this format.
+//! An empty text stands for an absent value, because running shims fix this format.
 
 mod device;
 mod exec;

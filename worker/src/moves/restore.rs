@@ -170,7 +170,7 @@ async fn needed_bytes(
         let path_bytes = snapshot.paths.iter().map(|path| path.bytes).fold(0, u64::saturating_add);
         return Ok(snapshot.disk_bytes.saturating_sub(path_bytes).min(snapshot.size_bytes));
     }
-    // Earlier releases have not recorded the space that the volumes occupied.
+    // This snapshot was stored without the space that its volumes occupied.
     match check_space(incoming, snapshot.size_bytes).await {
         Ok(()) => Ok(snapshot.size_bytes),
         Err(_) => Ok(restic.distinct_bytes(repository, &snapshot.id).await?),

@@ -41,7 +41,7 @@ const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
 const SHADOWS: &str = ".shadows";
 const WAITING: &str = ".waiting";
-/// Contains the entries of the trash. Earlier releases leave it alone, but empty [`DISCARDED`].
+/// Contains the entries of the trash. Unlike [`DISCARDED`], it is kept at a start.
 const KEPT: &str = ".kept";
 /// Contains what is being deleted. Despite its name, it is not the trash that users see.
 const DISCARDED: &str = ".trash";

@@ -41,8 +41,7 @@ impl VolumeStore {
             && state.users_of(name).any(|user| !user.is_local && user.activity != Activity::Idle)
     }
 
-    /// Adds the service of a task that mounts a volume. The leader's list may come later, or never
-    /// if the leader is of an earlier release. Blocks.
+    /// Adds the service of a task that mounts a volume. The leader's list may come later. Blocks.
     pub fn add_owner(&self, name: &str, owner: &VolumeOwner) {
         let has_changed = self.change_owners(name, |record| {
             let known = record.ownership.owners();

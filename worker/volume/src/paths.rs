@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use files::failed_to;
+use this_process::mounts;
 use types::backup::{PathRefusal, overlap};
 use types::{Task, TaskId};
 
@@ -19,8 +20,6 @@ use crate::store::{Activity, User, VolumeStore};
 use crate::volume::{NewVolume, Volume};
 use crate::{Error, Export};
 pub use restore::{PathOutcome, StagedPaths};
-
-const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
 impl VolumeStore {
     /// Registers a new container as a user of the paths that it mounts, until [`Self::release`].
@@ -107,13 +106,11 @@ impl VolumeStore {
     /// The path without symbolic links, unless it may be neither saved nor replaced. Blocks.
     fn checked(&self, path: &str) -> Result<PathBuf, Error> {
         let resolved = resolve(Path::new(path)).map_err(failed_to("open", Path::new(path)))?;
-        let refuse = |reason: String| {
-            let link = if resolved == Path::new(path) {
-                String::new()
-            } else {
-                format!("it leads to {}, and ", resolved.display())
-            };
-            Err(Error::RefusedPath { path: path.to_owned(), reason: link + &reason })
+        let refuse = |mut reason: String| {
+            if resolved != Path::new(path) {
+                reason = format!("it leads to {}, and {reason}", resolved.display());
+            }
+            Err(Error::RefusedPath { path: path.to_owned(), reason })
         };
         if let Some(refusal) = PathRefusal::of(&resolved.to_string_lossy()) {
             return refuse(refusal.to_string());
@@ -158,13 +155,6 @@ fn resolve(path: &Path) -> io::Result<PathBuf> {
 
 /// Blocks.
 fn mount_points() -> Result<Vec<PathBuf>, Error> {
-    let table = std::fs::read(MOUNT_TABLE).map_err(failed_to("read", Path::new(MOUNT_TABLE)))?;
-    let text = String::from_utf8_lossy(&table);
-    // proc(5) describes the fields. The kernel writes these characters as octal numbers.
-    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let unescape = |field: &str| {
-        escapes.iter().fold(field.to_owned(), |text, (code, plain)| text.replace(code, plain))
-    };
-    let fields = text.lines().filter_map(|line| line.split(' ').nth(4));
-    Ok(fields.map(|field| unescape(field).into()).collect())
+    let table = mounts::read(mounts::TABLE).map_err(failed_to("read", Path::new(mounts::TABLE)))?;
+    Ok(table.into_iter().map(|mount| mount.point).collect())
 }

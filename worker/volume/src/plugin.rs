@@ -12,10 +12,6 @@ use std::path::{Component, PathBuf};
 use std::time::Duration;
 
 use http::{Request, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::net::UnixStream;
@@ -293,38 +289,25 @@ impl Plugin<'_> {
         let stream = UnixStream::connect(&self.socket)
             .await
             .map_err(|error| format!("{}: {error}", self.socket.display()))?;
-        let connected = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = connected.map_err(|error| error.to_string())?;
         let request = Request::post(format!("/{method}"))
             .header(header::HOST, "plugin")
             .header(header::ACCEPT, MEDIA_TYPE)
             .header(header::CONTENT_TYPE, MEDIA_TYPE)
-            .body(Full::new(Bytes::from(body)))
+            .body(body.into())
             .map_err(|error| error.to_string())?;
-        let exchange = async {
-            let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-                .collect()
-                .await
-                .map_err(|error| error.to_string())?
-                .to_bytes();
-            let is_success = status.is_success();
-            match decode(&body) {
-                Ok(response) if is_success || response.err.is_some() => Ok(response),
-                Err(error) if is_success => Err(format!("invalid response: {error}")),
-                // An HTTP error without an `Err` field: its status and body become the reason.
-                _ => Ok(Response {
-                    err: Some(format!("{status}: {}", String::from_utf8_lossy(&body))),
-                    ..Response::default()
-                }),
-            }
-        };
-        tokio::pin!(exchange, connection);
-        tokio::select! {
-            response = &mut exchange => response,
-            // The connection has closed, but the complete response may already be buffered.
-            _ = &mut connection => exchange.await,
+        let response = http_once::send(Box::new(stream), request, RESPONSE_BYTES_MAX)
+            .await
+            .map_err(|error| error.to_string())?;
+        let status = response.status();
+        let is_success = status.is_success();
+        match decode(response.body()) {
+            Ok(response) if is_success || response.err.is_some() => Ok(response),
+            Err(error) if is_success => Err(format!("invalid response: {error}")),
+            // An HTTP error without an `Err` field: its status and body become the reason.
+            _ => Ok(Response {
+                err: Some(format!("{status}: {}", String::from_utf8_lossy(response.body()))),
+                ..Response::default()
+            }),
         }
     }
 

@@ -30,7 +30,7 @@ use crate::reservation::Purpose;
 use crate::room::Room;
 use crate::shadow::cache::Cache;
 use crate::trash::Trash;
-use crate::volume::{NewVolume, Volume, VolumeSummary, hexadecimal};
+use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
 
 /// Number of recently removed volumes whose names a node reports to the managers.
@@ -495,10 +495,10 @@ impl VolumeStore {
 
 /// 64 hexadecimal digits, as in Docker.
 fn random_name() -> String {
-    hexadecimal(&[OsRandom.bytes(), OsRandom.bytes()].concat())
+    hex::encode([OsRandom.bytes(), OsRandom.bytes()].concat())
 }
 
 /// The name of a task's anonymous volume at the path `target`. It is the same after a restart.
 pub(crate) fn name_for_task(task: TaskId, target: &str) -> String {
-    hexadecimal(&Sha256::digest(format!("{task}{target}")))
+    hex::encode(Sha256::digest(format!("{task}{target}")))
 }

@@ -30,7 +30,7 @@ use types::stack::STACK_LABEL;
 use types::volume_trash::{TrashEntry, TrashReason};
 
 use crate::directory::Directory;
-use crate::volume::{Volume, hexadecimal};
+use crate::volume::Volume;
 
 /// The age below which a volume is probably from a test, a one-off command or a crash loop.
 const SHORT_LIFE: Duration = Duration::from_hours(1);
@@ -108,7 +108,7 @@ impl Trash {
     fn new_record(&self, volume: &Volume, reason: TrashReason) -> Record {
         Record {
             entry: TrashEntry {
-                id: hexadecimal(&OsRandom.bytes()[..ID_BYTES]),
+                id: hex::encode(&OsRandom.bytes()[..ID_BYTES]),
                 volume: volume.name.clone(),
                 stack: volume.labels.get(STACK_LABEL).cloned(),
                 reason,

@@ -64,7 +64,7 @@ pub struct Volume {
     /// Set during a move. The fence has its own file, which survives damage to `volume.json`.
     #[serde(skip)]
     pub(crate) fence: Option<Fence>,
-    /// It has its own file too, which earlier releases leave alone.
+    /// It has its own file too.
     #[serde(skip)]
     pub(crate) owners: OwnerRecord,
     /// The entry of the trash that it was, until a container mounts it. It has its own file.
@@ -201,8 +201,4 @@ impl Removed {
             "the removed volume {name} belonged to {holder}; any copies on other nodes stay"
         ))
     }
-}
-
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

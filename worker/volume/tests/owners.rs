@@ -14,7 +14,7 @@ enum Event {
     Omitted,
     Mounted,
     Imported,
-    /// Earlier releases write no record.
+    /// Volumes that were stored before they had owners lack a record.
     RecordRemoved,
     RecordDamaged,
     LeftSwarm,
@@ -58,11 +58,11 @@ async fn prune_keeps_volumes_that_a_service_may_own() {
         ("managers with an old state", &[Mounted, Owned(0, 5), Unowned(0, 4)], true),
         ("managers restored without the service", &[Owned(0, 5), Unowned(1, 2)], false),
         ("managers from before a recovery", &[Owned(1, 2), Unowned(0, 9)], true),
-        ("leader of an earlier release", &[Mounted], true),
-        ("then a new leader", &[Mounted, Unowned(0, 5)], false),
+        ("before the first list", &[Mounted], true),
+        ("then the list", &[Mounted, Unowned(0, 5)], false),
         ("replaced by an import", &[Owned(0, 5), Imported], true),
         ("imported without an owner", &[Imported], false),
-        ("from an earlier release", &[RecordRemoved], true),
+        ("stored without a record", &[RecordRemoved], true),
         ("then listed", &[RecordRemoved, Unowned(0, 5)], false),
         ("or in no swarm", &[RecordRemoved, LeftSwarm], false),
         ("damaged record", &[RecordDamaged], true),

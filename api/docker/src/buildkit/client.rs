@@ -150,5 +150,5 @@ async fn send_archive(archive: Archive, chunks: mpsc::Sender<Result<FileChunk, S
 }
 
 pub(super) fn text_or_empty(bytes: Option<Vec<u8>>) -> String {
-    String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    types::text_file::decode(&bytes.unwrap_or_default()).into_owned()
 }

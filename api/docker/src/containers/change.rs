@@ -4,7 +4,6 @@
 use http::StatusCode;
 use proto::containers::{KillRequest, StopRequest};
 use serde_json::json;
-use tonic::Status;
 use types::container_spec::Signal;
 use worker_api::containers::{Containers, StopOptions};
 
@@ -50,8 +49,7 @@ pub(crate) async fn stop(request: Request) -> Answer {
         signal: options.signal.map(Signal::number),
         grace_period: options.grace.map(nanos),
     };
-    let response =
-        target.client().stop(stop).await.map_err(|status| task_signal_error(&target, status))?;
+    let response = target.client().stop(stop).await?;
     changed_if(response.was_running)
 }
 
@@ -73,22 +71,8 @@ pub(crate) async fn kill(request: Request) -> Answer {
         return no_content();
     }
     let kill = KillRequest { signal: signal.number() };
-    target.client().kill(kill).await.map_err(|status| task_signal_error(&target, status))?;
+    target.client().kill(kill).await?;
     no_content()
-}
-
-/// The error of stopping or killing a task. Nodes with an older daemon have no authorization
-/// rule for these RPCs and deny them, so the message advises calling that node directly.
-fn task_signal_error(target: &Target, status: Status) -> Error {
-    let mut error = Error::from(status);
-    if error.status == StatusCode::FORBIDDEN {
-        error.message = format!("{}: {}", other_node_message(target), error.message);
-    }
-    error
-}
-
-fn other_node_message(target: &Target) -> String {
-    format!("container {} is on another node: send this request there", target.key)
 }
 
 /// The containers of this machine. Fails with a conflict if the target is not one of them.
@@ -96,7 +80,10 @@ pub(super) async fn containers_if_here(target: &Target) -> Result<&Containers, E
     let containers = target.containers();
     match containers.find(target.id.as_str()).await? {
         Some(_) => Ok(containers),
-        None => Err(Error::conflict(other_node_message(target))),
+        None => Err(Error::conflict(format!(
+            "container {} is on another node: send this request there",
+            target.key
+        ))),
     }
 }
 

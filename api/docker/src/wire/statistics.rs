@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use proto::containers::{ContainerStatistics, DiskStatistics, InterfaceStatistics};
+use proto::containers::ContainerStatistics;
 use serde::Serialize;
 use serde_json::{Value, json};
 use types::Timestamp;
@@ -11,7 +11,6 @@ use super::{Empty, is_default, time};
 use crate::version::Version;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
-const NANO_CPUS_PER_CPU: u64 = 1_000_000_000;
 
 /// Start of this machine, in nanoseconds since 1970.
 static BOOTED_AT: LazyLock<u64> = LazyLock::new(|| {
@@ -113,8 +112,7 @@ impl Statistics {
 
     /// The next sample, with `self` as the previous one.
     pub(crate) fn next(&self, measured: &ContainerStatistics) -> Self {
-        // An older daemon reports 0 for `machine_cpus`. The maximum is then the container's limit.
-        let online_cpus = measured.machine_cpus.max(measured.nano_cpus.div_ceil(NANO_CPUS_PER_CPU));
+        let online_cpus = measured.machine_cpus;
         let available_nanos = measured.time.saturating_sub(*BOOTED_AT).saturating_mul(online_cpus);
         Self {
             read: Timestamp(measured.time),
@@ -151,12 +149,8 @@ impl Statistics {
     }
 }
 
-/// A node of an earlier version only reports sums, which appear as the block device 0:0.
 fn disks(measured: &ContainerStatistics) -> Value {
-    let ContainerStatistics { read_bytes, written_bytes, .. } = *measured;
-    let sums = [DiskStatistics { major: 0, minor: 0, read_bytes, written_bytes }];
-    let disks = if measured.disks.is_empty() { &sums[..] } else { &measured.disks };
-    let entries = disks.iter().flat_map(|disk| {
+    let entries = measured.disks.iter().flat_map(|disk| {
         [("read", disk.read_bytes), ("write", disk.written_bytes)].map(|(operation, bytes)| {
             json!({"major": disk.major, "minor": disk.minor, "op": operation, "value": bytes})
         })
@@ -164,23 +158,8 @@ fn disks(measured: &ContainerStatistics) -> Value {
     entries.collect()
 }
 
-/// A node of an earlier version only reports sums, which appear as the interface `eth0`.
 fn networks(measured: &ContainerStatistics) -> Value {
-    let mut interfaces = measured.interfaces.clone();
-    if interfaces.is_empty() {
-        let sums = InterfaceStatistics {
-            received_bytes: measured.received_bytes,
-            received_packets: measured.received_packets,
-            received_errors: measured.received_errors,
-            received_dropped: measured.received_dropped,
-            sent_bytes: measured.sent_bytes,
-            sent_packets: measured.sent_packets,
-            sent_errors: measured.sent_errors,
-            sent_dropped: measured.sent_dropped,
-        };
-        interfaces.insert("eth0".to_owned(), sums);
-    }
-    let entries = interfaces.into_iter().map(|(name, counters)| {
+    let entries = measured.interfaces.iter().map(|(name, counters)| {
         let fields = json!({
             "rx_bytes": counters.received_bytes,
             "rx_packets": counters.received_packets,
@@ -201,18 +180,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_of_earlier_nodes_appear_as_one_disk_and_interface() {
-        let sums =
-            ContainerStatistics { read_bytes: 5, sent_bytes: 7, ..ContainerStatistics::default() };
-        assert_eq!(disks(&sums)[0], json!({"major": 0, "minor": 0, "op": "read", "value": 5}));
-        assert_eq!(networks(&sums)["eth0"]["tx_bytes"], 7);
-    }
-
-    #[test]
     fn processors_are_those_of_the_machine() {
         let limited = ContainerStatistics {
             time: *BOOTED_AT + NANOS_PER_SECOND,
-            nano_cpus: NANO_CPUS_PER_CPU / 2,
+            nano_cpus: 500_000_000,
             machine_cpus: 4,
             ..ContainerStatistics::default()
         };
@@ -225,7 +196,7 @@ mod tests {
         let measured = |secs: u64, cpu_nanos| ContainerStatistics {
             time: *BOOTED_AT + secs * NANOS_PER_SECOND,
             cpu_nanos,
-            nano_cpus: 128 * NANO_CPUS_PER_CPU, // The number of CPUs cancels out.
+            machine_cpus: 128, // The number of CPUs cancels out.
             ..ContainerStatistics::default()
         };
         let first = Statistics::default().next(&measured(0, NANOS_PER_SECOND));

@@ -195,7 +195,7 @@ async fn get_usage(state: &State, _: wire::GetUsageRequest) -> Reply<wire::GetUs
     Ok(wire::GetUsageResponse {
         entries: usage.entries as u64,
         bytes: usage.bytes,
-        // Reports that `prune` honors the limits of a request. An older daemon removes everything.
+        // previous release: without this flag, its client refuses to prune a part of the cache.
         keeps_parts: true,
     })
 }

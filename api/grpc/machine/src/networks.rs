@@ -93,6 +93,6 @@ fn endpoint_message(endpoint: LocalEndpoint, network: NetworkId) -> wire::LocalE
         container_id: container_id(endpoint.container),
         container_name: endpoint.name,
         addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),
-        mac_address: endpoint.mac.map(|byte| format!("{byte:02x}")).join(":"),
+        mac_address: types::network::mac_text(&endpoint.mac),
     }
 }

@@ -69,7 +69,7 @@ pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
     let mut args = Vec::new();
     let mut stages: Vec<Stage> = Vec::new();
     let instructions = scanner::instructions(&text, escape)?;
-    scanner::check_encoding(bytes, &instructions)?;
+    scanner::check_values(&instructions)?;
     for raw in instructions {
         let fail = |problem| located_error(&raw, problem);
         if raw.name.eq_ignore_ascii_case("FROM") {
@@ -214,15 +214,15 @@ mod tests {
         let file =
             parse(b"\xef\xbb\xbf# J\xfcrgen\r\nFROM a\r\nRUN b \\\r\n# \xe9\r\n c\r\n").unwrap();
         assert_eq!(file.stages[0].instructions[0].title(), "RUN b  c");
-        assert!(parse("FROM a\nRUN \u{fffd}".as_bytes()).is_ok());
-        // Latin-1 in an instruction and in a here-document, and a NUL byte.
-        for (bytes, line) in [
-            (&b"FROM a\nRUN echo \xfc"[..], 2),
-            (&b"FROM a\nCOPY <<E /f\n# \xfc\nE"[..], 3),
-            (&b"FROM a\n\nRUN \0"[..], 3),
+        // Latin-1 in an instruction and in a here-document, a NUL byte, and truncated UTF-16.
+        for (bytes, lines) in [
+            (&b"FROM a\nRUN echo \xfc"[..], Lines::at(2)),
+            (&b"FROM a\nCOPY <<E /f\n# \xfc\nE"[..], Lines { first: 2, last: 4 }),
+            (&b"FROM a\n\nRUN \0"[..], Lines::at(3)),
+            (&b"\xff\xfea"[..], Lines::at(1)),
         ] {
             let error = parse(bytes).unwrap_err();
-            assert_eq!(error.lines, Some(Lines::at(line)));
+            assert_eq!(error.lines, Some(lines));
             assert!(error.message.contains("UTF-8"), "{error}");
         }
     }

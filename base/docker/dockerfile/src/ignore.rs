@@ -1,10 +1,11 @@
 //! The files of a build context that a `.dockerignore` file leaves out.
 
+use types::text_file;
+
 use crate::pattern::PathPattern;
 
 /// Maximum number of patterns, each of which is compared with every file.
 const PATTERNS_MAX: usize = 10_000;
-const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The patterns of a `.dockerignore` file. The last one that matches a file counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,8 @@ impl Ignore {
     ) -> Result<Self, String> {
         let mut rules = Vec::new();
         for line in lines {
+            text_file::check_value(line.text)
+                .map_err(|problem| format!("{}: {problem}", describe_line(&line)))?;
             // A lone `!` has no pattern, which is an error.
             let pattern = PathPattern::new(line.pattern).filter(|_| !line.pattern.is_empty());
             let invalid = || format!("{}: invalid pattern {:?}", describe_line(&line), line.text);
@@ -111,8 +114,8 @@ impl<'a> Line<'a> {
 }
 
 fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
-    let trimmed = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).lines().map(str::trim);
-    trimmed
+    text.lines()
+        .map(str::trim)
         .zip(1..)
         .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
         .map(|(line, number)| Line::new(line, number))
@@ -124,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_last_matching_pattern_counts() {
-        let lines_1_to_4 = "\u{feff}# comment\n*.log\n!keep.log\n/only-root\r\n";
+        let lines_1_to_4 = "# caf\u{fffd}\n*.log\n!keep.log\n/only-root\r\n";
         let lines_5_to_8 = "**/deep.txt\ndir/*\n!dir/kept\n  spaced  \n";
         let ignore = Ignore::parse(&format!("{lines_1_to_4}{lines_5_to_8}")).unwrap();
         for (path, excluding_line) in [
@@ -149,7 +152,7 @@ mod tests {
 
     #[test]
     fn client_patterns_have_no_comments_and_no_root() {
-        let text = "\u{feff}# a\r\n /b \r\n\r\n! /c/d\n**/ä";
+        let text = "# a\r\n /b \r\n\r\n! /c/d\n**/ä";
         assert_eq!(Ignore::client_patterns(text), ["b", "!c/d", "**/ä"]);
     }
 
@@ -157,5 +160,6 @@ mod tests {
     fn malformed_patterns_name_their_line() {
         assert_eq!(Ignore::parse("a\n[b"), Err("line 2: invalid pattern \"[b\"".to_owned()));
         assert!(Ignore::parse("!").is_err());
+        assert!(Ignore::parse("caf\u{fffd}").unwrap_err().contains("UTF-8"));
     }
 }

@@ -1,6 +1,6 @@
 //! Splits a file into directives and instructions, with their continued lines and here-documents.
 
-use std::collections::BTreeSet;
+use types::text_file;
 
 use crate::heredoc::{Heredoc, opened_heredocs};
 use crate::rule::CheckOptions;
@@ -14,11 +14,6 @@ const INSTRUCTIONS_MAX: usize = 10_000;
 const WITH_HEREDOCS: [&str; 4] = ["ADD", "COPY", "RUN", "ONBUILD"];
 /// The escape character of a file without the directive `escape`.
 pub(crate) const DEFAULT_ESCAPE: char = '\\';
-
-// Byte order marks.
-const UTF16_LE_MARK: &[u8] = b"\xff\xfe";
-const UTF16_BE_MARK: &[u8] = b"\xfe\xff";
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Settings in comments at the start of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +38,7 @@ pub(crate) struct RawInstruction {
     pub(crate) has_empty_continuation: bool,
 }
 
-/// Converts a file to text with LF line endings. A byte order mark selects UTF-16 or UTF-8. Invalid
-/// UTF-8 becomes replacement characters, which the parser only accepts in comments.
+/// Converts a file to text with LF line endings.
 ///
 /// # Errors
 /// If the file is too large, or is not text.
@@ -55,38 +49,23 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
             format!("the Dockerfile has {size} bytes: at most {FILE_BYTES_MAX} are supported");
         return Err(Error { message, lines: None });
     }
-    let decoded = if let Some(rest) = bytes.strip_prefix(UTF16_LE_MARK) {
-        decode_utf16(rest, u16::from_le_bytes)
-    } else if let Some(rest) = bytes.strip_prefix(UTF16_BE_MARK) {
-        decode_utf16(rest, u16::from_be_bytes)
-    } else {
-        Some(String::from_utf8_lossy(bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes)).into_owned())
-    };
-    // Invalid UTF-16 has no lines, so its error points at the first one.
-    let text = decoded.ok_or_else(|| not_utf8(1))?;
+    let text = text_file::decode(bytes);
     match text.lines().position(|line| line.contains('\0')) {
-        Some(index) => Err(not_utf8(index + 1)),
+        Some(index) => {
+            let problem = "it is not a UTF-8 text: save the file as UTF-8";
+            Err(Error::instruction(Lines::at(index + 1), problem))
+        }
         None => Ok(text.replace("\r\n", "\n")),
     }
 }
 
-/// Rejects instructions in which [`decode`] has replaced bytes of the file.
-pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> Result<(), Error> {
-    // After a byte order mark of UTF-16, `decode` replaces nothing.
-    if bytes.starts_with(UTF16_LE_MARK) || bytes.starts_with(UTF16_BE_MARK) {
-        return Ok(());
-    }
-    let lines = (1_usize..).zip(bytes.split(|byte| *byte == b'\n'));
-    let invalid = lines.filter(|(_, line)| std::str::from_utf8(line).is_err());
-    let invalid_lines: BTreeSet<usize> = invalid.map(|(number, _)| number).collect();
+/// Rejects instructions in which [`decode`] has replaced bytes. Comments can have any encoding.
+pub(crate) fn check_values(instructions: &[RawInstruction]) -> Result<(), Error> {
     for raw in instructions {
         let heredoc_texts = raw.heredocs.iter().map(|heredoc| &heredoc.text);
-        let mut texts = heredoc_texts.chain([&raw.name, &raw.arguments]);
-        // An invalid line can be a comment between continued lines, which is in none of the texts.
-        if let Some(line) = invalid_lines.range(raw.lines.first..=raw.lines.last).next()
-            && texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER))
-        {
-            return Err(not_utf8(*line));
+        for text in heredoc_texts.chain([&raw.name, &raw.arguments]) {
+            text_file::check_value(text)
+                .map_err(|problem| Error::instruction(raw.lines, problem))?;
         }
     }
     Ok(())
@@ -99,22 +78,13 @@ pub fn without_comments(bytes: &[u8]) -> Option<Vec<String>> {
     let text = decode(bytes).ok()?;
     let escape = directives(&text).ok()?.escape;
     let all = instructions(&text, escape).ok()?;
-    check_encoding(bytes, &all).ok()?;
+    check_values(&all).ok()?;
     let mut parts = vec![escape.to_string()];
     for RawInstruction { name, arguments, heredocs, .. } in all {
         parts.push(format!("{} {arguments}", name.to_uppercase()));
         parts.extend(heredocs.into_iter().map(|heredoc| heredoc.text));
     }
     Some(parts)
-}
-
-fn not_utf8(line: usize) -> Error {
-    Error::instruction(Lines::at(line), "it is not a UTF-8 text: save the file as UTF-8")
-}
-
-fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(to_unit));
-    String::from_utf16(&units.collect::<Option<Vec<u16>>>()?).ok()
 }
 
 /// Reads the directives, which end at the first line that is not a directive.
@@ -318,8 +288,7 @@ mod tests {
 
     #[test]
     fn binary_and_large_files_are_rejected() {
-        // UTF-16 with an odd length, a NUL byte, and a file that is too large.
-        for bytes in [&b"\xff\xfea"[..], b"a\0", &[b'a'; FILE_BYTES_MAX + 1]] {
+        for bytes in [&b"a\0"[..], &[b'a'; FILE_BYTES_MAX + 1]] {
             assert!(decode(bytes).is_err());
         }
     }

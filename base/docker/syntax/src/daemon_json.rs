@@ -106,7 +106,7 @@ pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
     if length as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it exceeds {FILE_BYTES_MAX} bytes")));
     }
-    match text_file::decode(&bytes).map_err(io::Error::other)?.trim_end() {
+    match text_file::read(&bytes[..])?.trim_end() {
         "" => Ok(Map::new()),
         text => Ok(serde_json::from_str(text)?),
     }

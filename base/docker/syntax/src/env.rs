@@ -1,7 +1,7 @@
 //! Environment variables: `NAME=value`, `NAME` for the caller's value, and files with variables.
 
 use types::container_spec::Variable;
-use types::text_file::without_mark;
+use types::text_file;
 
 /// Resolves a variable for a container. `NAME` alone takes its value from `lookup`, the caller's
 /// environment. If it is not set there, it stays `NAME`, which unsets the variable of the image.
@@ -15,9 +15,9 @@ pub fn variable(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<S
     }
 }
 
-/// Parses a file with one variable per line, as in Docker: values are not unquoted. Ignores a byte
-/// order mark, leading spaces, lines that start with `#`, and a bare `NAME` that `lookup` does not
-/// have. An error consists of the number of its line and the problem.
+/// Parses a file with one variable per line, as in Docker: values are not unquoted. Ignores leading
+/// spaces, lines that start with `#`, and a bare `NAME` that `lookup` does not have. An error
+/// consists of the number of its line and the problem.
 pub fn lines(
     text: &str,
     lookup: impl Fn(&str) -> Option<String>,
@@ -25,7 +25,7 @@ pub fn lines(
     let mut variables = vec![];
     // A file without any line feed can use carriage returns as line ends.
     let line_end = if text.contains('\n') { '\n' } else { '\r' };
-    for (line, number) in without_mark(text).split(line_end).zip(1..) {
+    for (line, number) in text.split(line_end).zip(1..) {
         let line = line.trim_start().trim_end_matches('\r');
         if line.contains('\r') {
             let problem = "it contains a carriage return: save the file with one kind of line end";
@@ -34,6 +34,7 @@ pub fn lines(
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+        text_file::check_value(line).map_err(|problem| (number, problem.to_owned()))?;
         if name(line).contains(char::is_whitespace) {
             return Err((number, format!("variable {:?} contains spaces", name(line))));
         }
@@ -72,7 +73,7 @@ mod tests {
 
     #[test]
     fn all_kinds_of_line_ends_separate_lines() {
-        for text in ["A=1\rB=2\r", "A=1\r\r\nB=2", "\u{feff}#\rA=1\rB=2"] {
+        for text in ["A=1\rB=2\r", "A=1\r\r\nB=2", "#\rA=1\rB=2"] {
             assert_eq!(lines(text, lookup).unwrap(), ["A=1", "B=2"], "{text:?}");
         }
         // With mixed line ends, the comment would otherwise swallow `C=3`.
@@ -93,10 +94,11 @@ mod tests {
 
     #[test]
     fn files_have_one_variable_per_line() {
-        let text = "\u{feff}# comment\n\n  A=1 2\nHOME\nNOPE\n  # more\nB=\n";
+        let text = "# caf\u{fffd}\n\n  A=1 2\nHOME\nNOPE\n  # more\nB=\n";
         assert_eq!(lines(text, lookup).unwrap(), ["A=1 2", "HOME=/root", "B="]);
         let (line, problem) = lines("A=1\nB C=1\n", lookup).unwrap_err();
         assert_eq!((line, problem.as_str()), (2, "variable \"B C\" contains spaces"));
+        assert!(lines("A=caf\u{fffd}", lookup).unwrap_err().1.contains("UTF-8"));
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use types::container_spec::{
     AppArmorMode, AppArmorOptions, Privileges, SeccompMode, SeccompOptions, SelinuxContext,
 };
-use types::text_file::without_mark as without_byte_order_mark;
 
 use super::mount::boolean_option;
 
@@ -132,22 +131,12 @@ fn seccomp(
         _ => {}
     }
     let text = read(value)?;
-    let profile: serde_json::Value = serde_json::from_str(without_byte_order_mark(&text))
-        .map_err(|error| format!("{value}: {error}"))?;
+    types::text_file::check_value(&text).map_err(|problem| format!("{value}: {problem}"))?;
+    let profile: serde_json::Value =
+        serde_json::from_str(&text).map_err(|error| format!("{value}: {error}"))?;
     Ok(SeccompOptions {
         mode: SeccompMode::Custom,
         // Serializing the profile again removes its spaces and line breaks.
         profile: profile.to_string(),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn profiles_can_have_a_byte_order_mark() {
-        let options = seccomp("a.json", |_| Ok("\u{feff}{ }\r\n".to_owned())).unwrap();
-        assert_eq!(options.profile, "{}");
-    }
 }

@@ -44,36 +44,14 @@ impl Digest {
     /// The 64 hexadecimal digits without prefix.
     #[must_use]
     pub fn hex(&self) -> String {
-        // Image builds call this for each file, and `format!` is much slower than this loop.
-        let mut text = String::with_capacity(2 * self.0.len());
-        for byte in self.0 {
-            for digit in [byte >> 4, byte & 0xf] {
-                text.push(b"0123456789abcdef"[usize::from(digit)].into());
-            }
-        }
-        text
+        hex::encode(self.0)
     }
 
     /// Parses 64 lowercase hexadecimal digits.
     #[must_use]
     pub fn from_hex(hex: &str) -> Option<Self> {
-        let digits = hex.as_bytes();
-        if digits.len() != 64 {
-            return None;
-        }
-        let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = hex_value(pair[0])? << 4 | hex_value(pair[1])?;
-        }
-        Some(Self(bytes))
-    }
-}
-
-fn hex_value(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        _ => None,
+        let bytes = hex::FromHex::from_hex(hex).ok()?;
+        (!hex.contains(char::is_uppercase)).then_some(Self(bytes))
     }
 }
 

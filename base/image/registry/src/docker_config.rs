@@ -215,16 +215,14 @@ fn decode_auth(auth: &str) -> Option<(String, String)> {
 }
 
 fn parse(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, ConfigError> {
-    let byte_order_mark = types::text_file::MARK.as_bytes();
-    let bytes = bytes.strip_prefix(byte_order_mark).unwrap_or(bytes);
-    if bytes.trim_ascii().is_empty() {
+    let invalid = |reason| ConfigError::Invalid { origin: origin.to_owned(), reason };
+    let text = types::text_file::read(bytes).map_err(|error| invalid(error.to_string()))?;
+    if text.trim_ascii().is_empty() {
         return Ok(Map::new());
     }
-    serde_json::from_slice(bytes).map_err(|error| ConfigError::Invalid {
-        origin: origin.to_owned(),
-        // The complete text of the error can contain a part of the file.
-        reason: format!("line {}, column {}", error.line(), error.column()),
-    })
+    // The complete text of the error can contain a part of the file.
+    serde_json::from_str(&text)
+        .map_err(|error| invalid(format!("line {}, column {}", error.line(), error.column())))
 }
 
 /// The key under which Docker stores a registry. An empty name means Docker Hub.

@@ -69,7 +69,7 @@ impl FileStore {
             None => Comparison::default(),
         };
         offer.listing.remove(&comparison.withheld);
-        if let Some(state) = state.as_ref().filter(|_| offer.adapts_modes) {
+        if let Some(state) = &state {
             comparison.other_umask = state.with_other_umask(&offer)?;
             offer.listing.change_umask(&comparison.other_umask);
         }

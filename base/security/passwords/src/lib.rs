@@ -73,10 +73,7 @@ pub enum Verdict {
 
 /// Reads lines of `user:password`, or those of `htpasswd -B`.
 pub fn parse(file: &[u8]) -> Result<Users, Error> {
-    let text = str::from_utf8(file).map_err(|error| {
-        let line = file[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        Error::Line(line, Problem::Encoding)
-    })?;
+    let text = zeroize::Zeroizing::new(encoding_rs::UTF_8.decode(file).0.into_owned());
     let mut by_name = HashMap::new();
     // Old editors end lines with CR alone, and joined files have a byte order mark in the middle.
     for (index, raw) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
@@ -93,6 +90,9 @@ pub fn parse(file: &[u8]) -> Result<Users, Error> {
 }
 
 fn parse_line(line: &str) -> Result<(&str, User), Problem> {
+    if line.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(Problem::Encoding);
+    }
     let (raw_name, raw_password) = line.split_once(':').ok_or(Problem::Form)?;
     let name = raw_name.trim_end();
     let password = raw_password.trim_start();
@@ -219,6 +219,7 @@ mod tests {
             assert_eq!(error, Some(Error::Line(2, problem)), "{line}");
         }
         assert_eq!(parse(b"a:b\nc:\xe4").err(), Some(Error::Line(2, Problem::Encoding)));
+        assert!(parse(b"# J\xfcrgen\na:b").is_ok());
     }
 
     #[test]

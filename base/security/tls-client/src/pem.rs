@@ -33,7 +33,7 @@ impl PemFile {
     pub fn read(path: &Path) -> Result<Self, PemFileError> {
         let content = std::fs::read(path)
             .map_err(|error| PemFileError { path: path.to_owned(), reason: error.to_string() })?;
-        Ok(Self::new(path, &content))
+        Ok(Self::new(path, encoding_rs::UTF_8.decode(&content).0.as_bytes()))
     }
 
     /// A file that is already in memory. Errors call it `name`.

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use http::{Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http::{Request, StatusCode, Uri, header};
 use hyper::body::Bytes;
-use hyper_util::rt::TokioIo;
 use identity::{CA_NAME, RootBundle, Subject, organizational_unit};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -171,32 +169,12 @@ impl ExternalCa<'_> {
     ) -> Result<String, ExternalError> {
         let uri = address(self.url)?;
         let stream = self.connect(tls, &uri).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        let json = serde_json::to_vec(sign_request).map_err(|error| self.failed(error))?;
+        let request = post_request(uri, json).map_err(|error| self.failed(error))?;
+        let response = http_once::send(Box::new(stream), request, RESPONSE_BYTES_MAX)
             .await
             .map_err(|error| self.failed(error))?;
-        let json = serde_json::to_vec(sign_request).map_err(|error| self.failed(error))?;
-        let request = post_request(&uri, json).map_err(|error| self.failed(error))?;
-        let exchange = async {
-            let response =
-                sender.send_request(request).await.map_err(|error| self.failed(error))?;
-            let status = response.status();
-            let limited = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
-            let collected = limited.collect().await.map_err(|error| self.failed(error))?;
-            Ok::<_, ExternalError>((status, collected.to_bytes()))
-        };
-        // hyper transfers data only while `connection` is polled. If it ends first, the response
-        // can still be complete.
-        let (status, body) = {
-            tokio::pin!(exchange, connection);
-            tokio::select! {
-                result = &mut exchange => result?,
-                ended = &mut connection => {
-                    ended.map_err(|error| self.failed(error))?;
-                    exchange.await?
-                }
-            }
-        };
-        parse_certificate(status, &body)
+        parse_certificate(response.status(), response.body())
             .map_err(|why| ExternalError::Refused { url: self.url.to_owned(), why })
     }
 
@@ -205,14 +183,11 @@ impl ExternalCa<'_> {
     }
 }
 
-fn post_request(uri: &Uri, json: Vec<u8>) -> http::Result<Request<Full<Bytes>>> {
-    Request::builder()
-        .method(Method::POST)
-        .uri(uri.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, uri.authority().expect("`address` has checked the host").as_str())
+fn post_request(uri: Uri, json: Vec<u8>) -> http::Result<Request<Bytes>> {
+    Request::post(uri)
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::CONNECTION, "close")
-        .body(Full::new(Bytes::from(json)))
+        .body(json.into())
 }
 
 /// The certificate in a response, or else the HTTP status with the reason.

@@ -1,5 +1,6 @@
-//! Properties of the running program: its version, its name services and its user namespace.
+//! Properties of the running program: its version, mounts, name services and user namespace.
 
+pub mod mounts;
 mod name_services;
 mod user_namespace;
 

@@ -41,7 +41,7 @@ pub struct SavedPath {
 }
 
 /// The reason why a path can be neither saved nor restored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum PathRefusal {
     #[error("it is the root of the machine")]
     Root,

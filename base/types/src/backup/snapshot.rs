@@ -5,7 +5,7 @@
 //! 2. The *generation*, which rises with each task.
 //! 3. The *counter*, which rises with each snapshot.
 //!
-//! Earlier releases only write the generation. Their snapshots are placed among the others by time.
+//! Snapshots stored before lines and counters existed are placed among the others by time.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub struct Snapshot {
     pub id: String,
     pub time: Timestamp,
     pub slot: u64,
-    /// `None` if the node or its leader was of an earlier release.
+    /// `None` if it was stored before lines existed.
     pub line: Option<Line>,
     /// Rises with each task of the slot: it is the Unix time at which the managers created that
     /// task. A node that is cut off continues to save its old task, and so cannot supersede the
@@ -49,7 +49,7 @@ pub struct Snapshot {
 }
 
 /// A deployment of the stack of a service, or of the service itself if it is in no stack. The
-/// default stands for an unknown one, as in the snapshots of earlier versions.
+/// default stands for an unknown one, as in snapshots that were stored without it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Release {
     pub number: u64,
@@ -142,7 +142,7 @@ pub fn rival<'a>(ranked: &'a [Snapshot], selected: &Snapshot) -> Option<&'a Snap
 mod tests {
     use super::*;
 
-    /// Line, generation, counter and time. The counter 0 stands for an earlier release.
+    /// Line, generation, counter and time. The counter 0 stands for a snapshot without a line.
     type Tags = [u64; 4];
 
     fn ranked(all: &[Tags], lines: &[u64]) -> Vec<Snapshot> {

@@ -1,6 +1,6 @@
 //! The one judge of deployments. [`judge`] says whether that of a service has worked, and a [`Wait`]
 //! combines the services of a stack. The leader stores results by it, histories show it, and the
-//! managers send it to the commands that wait. Only with an older manager does a client call it.
+//! managers send it to the commands that wait.
 //!
 //! ```text
 //! 1 of 2 tasks run     Progressing

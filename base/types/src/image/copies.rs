@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::feature_level::{IMAGE_COPIES_LEVEL, supports};
 use crate::image::Reference;
 use crate::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
 use crate::{Node, NodeId, TaskSpec};
@@ -128,7 +127,6 @@ impl<'a> Holders<'a> {
     pub fn can_supply(&self, receiver: &Node) -> bool {
         is_available(receiver)
             && !self.contains(receiver)
-            && supports(receiver, IMAGE_COPIES_LEVEL)
             && self.available().any(|holder| has_same_platform(holder, receiver))
     }
 }

@@ -8,7 +8,7 @@ use crate::{Platform, Timestamp};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TagOrigin {
-    /// A daemon of an older release has set it.
+    /// It was stored before origins were recorded.
     #[default]
     Unknown,
     /// A user has built, loaded, imported, committed or tagged the image on a node.

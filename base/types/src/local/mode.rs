@@ -41,8 +41,8 @@ pub enum PidMode {
 /// The IPC namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum IpcMode {
-    /// Replaced with `Private` when a container is created. Only containers that older daemons have
-    /// stored keep this mode, and it means `Shareable` for them.
+    /// Replaced with `Private` when a container is created. Only containers that were stored
+    /// before that rule keep this mode, and it means `Shareable` for them.
     #[default]
     Unset,
     /// A namespace of its own, which no other container can join.

@@ -7,7 +7,6 @@ use crate::resources::ResourceRequirements;
 /// The state of the file system that has the images and containers of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
-    /// Also the state of older daemons, which report none.
     #[default]
     Usable,
     /// It is nearly full, although the node has removed all that it may. Only tasks that have run

@@ -54,7 +54,7 @@ pub struct HostCheck {
     pub unreached: Vec<NodeId>,
     /// In a mesh, the nodes that this one only reaches through a manager.
     pub relayed: Vec<NodeId>,
-    /// The UDP port of WireGuard. Older nodes do not report it, and always use the default.
+    /// The UDP port of WireGuard. `None` stands for the default.
     pub wireguard_port: Option<u16>,
     /// Whether another program has that port, so that no tunnel can start.
     pub is_wireguard_port_taken: bool,

@@ -16,7 +16,7 @@ const LABEL: &str = "swarm.reboot";
 pub struct BootId(String);
 
 impl BootId {
-    /// `None` for an empty text, which older daemons send, and those that cannot read the ID.
+    /// `None` for an empty text, which a daemon sends if it cannot read the ID.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let id = text.trim();

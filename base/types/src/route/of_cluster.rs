@@ -2,7 +2,6 @@
 
 use super::{DnsSettings, ProxySettings, RouteSettings};
 use crate::constraint::all_match;
-use crate::feature_level::{ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL, supports};
 use crate::{Cluster, ClusterSpec, Node, NodeRole};
 
 impl ClusterSpec {
@@ -21,17 +20,14 @@ impl Cluster {
     }
 
     /// Whether a node runs an HTTP proxy as soon as a route exists: it meets the constraints or,
-    /// without any, is a manager, and the feature levels of node and cluster allow routes.
+    /// without any, is a manager.
     #[must_use]
     pub fn has_proxy(&self, node: &Node) -> bool {
         let is_selected = match &self.spec.routes {
             Some(routes) if !routes.constraints.is_empty() => all_match(&routes.constraints, node),
             Some(_) | None => node.role == NodeRole::Manager,
         };
-        // An older proxy would not know a protected route, and give its requests to another one.
-        let may_protect = self.feature_level >= ROUTE_OPTIONS_LEVEL;
-        let needed = if may_protect { ROUTE_OPTIONS_LEVEL } else { ROUTE_LEVEL };
-        is_selected && self.feature_level >= ROUTE_LEVEL && supports(node, needed)
+        is_selected && node.has_registered()
     }
 
     /// All route settings, but only if they name an ACME authority.

@@ -23,7 +23,7 @@ pub struct RouteSettings {
     /// authority, and ignore the value of a user.
     #[serde(rename = "ACMETerms")]
     pub acme_terms: String,
-    /// In an update, `None` keeps the stored settings, because older clients do not know them.
+    /// In an update, `None` keeps the stored settings.
     #[serde(rename = "ACMEDNS", skip_serializing_if = "Option::is_none")]
     pub acme_dns: Option<DnsSettings>,
 }

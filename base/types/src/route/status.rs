@@ -138,8 +138,6 @@ pub enum RequestFailure {
     Timeout,
     /// The visitor has waited for long, and has given up.
     Abandoned,
-    /// A series of responses from 400 to 499. Only nodes of 0.4.0 report it, and it is ignored.
-    Refused,
     /// The proxy has no valid content of the secret that the option `auth` names.
     MissingPasswords,
     /// The request has forwarding headers from this private address, which is not trusted. It need

@@ -1,7 +1,7 @@
 //! Settings of a service that Docker has no field for. They are labels, which every client keeps.
 //!
-//! The control API rejects invalid values. But an older daemon, to which the label meant nothing,
-//! may have stored one. Such a value has no effect: it is read like a missing label.
+//! The control API rejects invalid values. But one may have been stored before its label had a
+//! meaning. Such a value has no effect: it is read like a missing label.
 
 use std::time::Duration;
 
@@ -189,8 +189,7 @@ impl ServiceSpec {
         self.setting(ROUTE, route::list).unwrap_or_default()
     }
 
-    /// The routes that reach tasks, as these record them. The other options only concern proxies, and
-    /// an older node could not parse them.
+    /// The routes that reach tasks, as these record them. The other options only concern proxies.
     #[must_use]
     pub fn task_routes(&self) -> Vec<Route> {
         self.routes().iter().filter(|route| route.redirect.is_none()).map(Route::basic).collect()

@@ -1,8 +1,8 @@
 //! The absolute paths that a schedule saves: the sources of writable bind mounts.
 //!
 //! A path can hold terabytes, so a schedule gains none by itself. When it begins, the managers note
-//! the paths of its service in the label [`BACKUP_PATHS`], which then stays as it is. Earlier releases
-//! ignore that label. The options `paths` and `exclude` change the selection.
+//! the paths of its service in the label [`BACKUP_PATHS`], which then stays as it is. The options
+//! `paths` and `exclude` change the selection.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -40,15 +40,17 @@ impl ServiceSpec {
             return BTreeSet::new();
         }
         let options = self.path_options();
-        let noted = self.labels.get(BACKUP_PATHS).map_or("", String::as_str);
-        paths.retain(|path| {
-            let is_noted = noted.split(SEPARATOR).any(|other| other == path);
-            (options.takes_all || is_noted) && !options.excludes(path)
-        });
+        paths.retain(|path| (options.takes_all || self.is_noted(path)) && !options.excludes(path));
         let is_inner = |path: &&String| {
             paths.iter().any(|outer| outer != *path && Path::new(path).starts_with(outer))
         };
         paths.iter().filter(|path| !is_inner(path)).cloned().collect()
+    }
+
+    /// Whether the service had this path when its schedule began.
+    fn is_noted(&self, path: &str) -> bool {
+        let noted = self.labels.get(BACKUP_PATHS);
+        noted.is_some_and(|list| list.split(SEPARATOR).any(|other| other == path))
     }
 
     /// Whether the schedule saves a path, or its options leave that path out.
@@ -129,13 +131,13 @@ mod tests {
 
     #[test]
     fn existing_schedule_gains_no_path_by_itself() {
-        let of_earlier_release = spec("every=1h", "/a");
-        let mut begun = of_earlier_release.clone();
+        let without_note = spec("every=1h", "/a");
+        let mut begun = without_note.clone();
         begun.begin_backup_paths();
         for (present, label, expected) in [
-            (&of_earlier_release, "every=2h", ""),
+            (&without_note, "every=2h", ""),
             (&begun, "every=2h", "/a"),
-            (&of_earlier_release, "every=1h,paths=on", "/a /b"),
+            (&without_note, "every=1h,paths=on", "/a /b"),
         ] {
             let mut updated = spec(label, "/a /b");
             updated.labels.insert(BACKUP_PATHS.to_owned(), "/b".to_owned());

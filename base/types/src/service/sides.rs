@@ -24,7 +24,7 @@ const LONGER_WATCH_MAX: Duration = Duration::from_secs(30);
 const FAILING_WATCH: Duration = Duration::from_mins(5);
 
 impl Service {
-    /// The state of its deployment. Older daemons do not store it, so for their services it is
+    /// The state of its deployment. For a service that was stored without one, it is
     /// derived from the trial (canary deployment) and the update status.
     #[must_use]
     pub fn rollout(&self) -> Rollout {
@@ -127,8 +127,8 @@ impl Service {
         if task.spec_version == self.spec_version || !self.spec.labels.contains_key(ROUTE) {
             return vec![];
         }
-        // The task has not recorded routes that were added later, and none at all if an older
-        // daemon has created it. The routes of the working version fill the gaps, unless their
+        // The task has not recorded routes that were added later, and none at all if it was stored
+        // before tasks had routes. The routes of the working version fill the gaps, unless their
         // targets contradict those of the task.
         let working_routes = self
             .fallback()

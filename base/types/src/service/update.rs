@@ -109,8 +109,8 @@ impl UpdateStatus {
         self.message.strip_prefix(&self.headline())?.strip_prefix("; ")
     }
 
-    /// The start of the message, except during the steps of a trial. Managers of earlier releases
-    /// only store this text and not the cause, so it must not change.
+    /// The start of the message, except during the steps of a trial. A status that was stored
+    /// without its cause only has this text, so it must not change.
     #[must_use]
     pub fn headline(&self) -> String {
         let event = match self.state {

@@ -5,11 +5,10 @@ use crate::NodeId;
 use crate::volume_trash::SavedCopy;
 
 /// The data that a client saves before the managers store its deployment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavePlan {
     /// The record for each copy.
     pub saved: SavedCopy,
-    /// Empty if the deployment saves nothing.
     pub data: Vec<WrittenData>,
     /// The services whose images stay, so that the next request need not look them up again.
     pub kept_images: Vec<String>,
@@ -20,14 +19,15 @@ pub struct SavePlan {
 pub struct WrittenData {
     pub name: String,
     pub storage: Storage,
-    /// Empty unless the storage is a node.
-    pub hostname: String,
 }
 
 /// Only the data of the first variant can be saved.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Storage {
-    Node(NodeId),
+    Node {
+        id: NodeId,
+        hostname: String,
+    },
     /// A plugin or another file system has the volume.
     Shared,
     Bind,

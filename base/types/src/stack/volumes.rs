@@ -129,8 +129,7 @@ pub fn files_volume(stack: &str) -> String {
 }
 
 /// The volume in which a member of a set has its own copy of the settings in `volume`, so that they
-/// do not tie it to the node of the others. `service` is the full name, such as `shop_db1`. Earlier
-/// releases take it for the volume of a directory, but no path has this name.
+/// do not tie it to the node of the others. `service` is the full name, such as `shop_db1`.
 #[must_use]
 pub fn member_volume(stack: &str, service: &str, volume: &str) -> String {
     let service = word(service.strip_prefix(&format!("{stack}_")).unwrap_or(service));

@@ -20,7 +20,7 @@ pub enum TaskCause {
 }
 
 impl TaskCause {
-    /// The start of the error. Earlier releases and Docker's clients search for these texts.
+    /// The start of the error. Docker's clients search for these texts.
     #[must_use]
     pub fn heading(self) -> Option<String> {
         match self {
@@ -29,6 +29,22 @@ impl TaskCause {
             Self::Lost => Some("the container was lost".to_owned()),
             Self::Missing => Some("No such container".to_owned()),
             Self::Other => None,
+        }
+    }
+
+    /// The cause whose [heading](Self::heading) begins an error. An error can end with the output of
+    /// an application, but never begins with it.
+    #[must_use]
+    pub fn of_error(error: &str) -> Option<Self> {
+        if let Some(rest) = error.strip_prefix("task: non-zero exit (") {
+            let (code, _) = rest.split_once(')')?;
+            return code.parse().ok().map(Self::Exited);
+        }
+        match error.split_once(": ")? {
+            ("unhealthy container", _) => Some(Self::Unhealthy),
+            ("the container was lost", _) => Some(Self::Lost),
+            ("No such container", id) if id.parse::<crate::TaskId>().is_ok() => Some(Self::Missing),
+            _ => None,
         }
     }
 

@@ -1,35 +1,64 @@
 //! Text files that users write.
+//!
+//! [`decode`] never fails: it turns invalid bytes into replacement characters. A parser ignores
+//! those in a comment, and refuses the others with [`check_value`].
 
-/// The byte order mark, which editors on Windows write at the beginning of a text.
-pub const MARK: &str = "\u{feff}";
+use std::borrow::Cow;
+use std::io::{self, Read};
 
-/// A text without its byte order mark.
+use zeroize::Zeroizing;
+
+/// The text of a file, without its byte order mark. That mark can select UTF-16, which PowerShell
+/// writes.
 #[must_use]
-pub fn without_mark(text: &str) -> &str {
-    text.strip_prefix(MARK).unwrap_or(text)
+pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    let (text, _encoding, _has_errors) = encoding_rs::UTF_8.decode(bytes);
+    text
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it. The
-/// mark is removed. An error is a phrase for the user.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        _ => decode_utf8(bytes),
+/// Refuses a part of a file in which [`decode`] has replaced bytes.
+pub fn check_value(value: &str) -> Result<(), &'static str> {
+    if value.contains(char::REPLACEMENT_CHARACTER) {
+        return Err("it is not valid UTF-8: save the file as UTF-8");
     }
+    Ok(())
 }
 
-fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, _ignored_odd_byte) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().copied().map(to_unit).collect();
-    String::from_utf16(&units).map_err(|_| "it is not valid UTF-16".to_owned())
+/// Reads a file for a parser that is not ours, such as that of JSON or PEM. Each line counts as a
+/// value, unless it starts with `#`.
+pub fn read(mut file: impl Read) -> io::Result<String> {
+    let mut bytes = Zeroizing::new(vec![]);
+    file.read_to_end(&mut bytes)?;
+    let text = decode(&bytes);
+    let lines = text.lines().zip(1..);
+    for (line, number) in lines.filter(|(line, _)| !line.trim_start().starts_with('#')) {
+        check_value(line).map_err(|problem| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("line {number}: {problem}"))
+        })?;
+    }
+    Ok(text.into_owned())
 }
 
-fn decode_utf8(bytes: &[u8]) -> Result<String, String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let valid_start = &bytes[..error.valid_up_to()];
-        let line = valid_start.iter().filter(|byte| **byte == b'\n').count() + 1;
-        format!("line {line} is not valid UTF-8: save the file as UTF-8")
-    })?;
-    Ok(without_mark(text).to_owned())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_marks_select_the_encoding() {
+        for file in [
+            &b"\xc3\xa4\n"[..],
+            b"\xef\xbb\xbf\xc3\xa4\n",
+            b"\xff\xfe\xe4\0\n\0",
+            b"\xfe\xff\0\xe4\0\n",
+        ] {
+            assert_eq!(read(file).unwrap(), "ä\n", "{file:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_bytes_are_only_accepted_in_comments() {
+        assert!(read(&b"a\n # caf\xe9\n"[..]).is_ok());
+        let error = read(&b"a\ncaf\xe9\n"[..]).unwrap_err().to_string();
+        assert_eq!(error, "line 2: it is not valid UTF-8: save the file as UTF-8");
+    }
 }

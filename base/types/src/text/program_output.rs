@@ -1,7 +1,7 @@
 //! The output of a user's program inside of an error, as in `exit code 1: no database`.
 //!
 //! Such output can contain passwords and links. Those who may read logs see it, but notifications,
-//! the daemon's log and bug reports omit it. Nodes of all releases send it in this form, at the end
+//! the daemon's log and bug reports omit it. Nodes send it in this form, at the end
 //! of their errors.
 
 const HEADING: &str = "exit code ";

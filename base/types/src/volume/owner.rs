@@ -37,8 +37,8 @@ pub struct OwnerList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ownership {
-    /// No leader has named the owners since an earlier release, a move or a restore has created the
-    /// volume, or the node has lost their record.
+    /// No leader has named the owners since a move or a restore has created the volume, or the
+    /// node has no record of them.
     #[default]
     Unknown,
     Known(Vec<VolumeOwner>),

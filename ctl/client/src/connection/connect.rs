@@ -13,7 +13,6 @@ use proto::builds::builds_client::BuildsClient;
 use proto::containers::containers_client::ContainersClient;
 use proto::control::ListNodesRequest;
 use proto::control::control_client::ControlClient;
-use proto::daemon::GetStatusRequest;
 use proto::daemon::daemon_client::DaemonClient;
 use proto::daemon::images_client::ImagesClient;
 use proto::daemon::plugins_client::PluginsClient;
@@ -31,7 +30,6 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use types::access::ClientRole;
-use types::feature_level::MACHINE_REQUESTS_LEVEL;
 use types::{Node, NodeId, Timestamp};
 
 pub use self::failover::finish_learning;
@@ -39,6 +37,7 @@ use self::failover::{SshContext, StandIn};
 use crate::connection::context::managers::KnownFile;
 use crate::connection::context::{self, ContextStore, Document};
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT, SshHost};
+use crate::connection::level::CheckedChannel;
 use crate::connection::ssh::{Audience, Login, SharedSsh, SshStream};
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
@@ -214,9 +213,7 @@ impl Host {
             },
         };
         let connection = Connection { permits_stale: self.permits_stale, ..established };
-        let Some(node) = &self.node else { return Ok(connection) };
-        connection.check_reaches_nodes().await?;
-        Ok(connection.on_node(node))
+        Ok(Connection { node: self.node.clone(), ..connection })
     }
 }
 
@@ -272,11 +269,19 @@ pub struct Connection {
     permits_stale: bool,
     /// The selected node. Otherwise, requests concern the machine of the daemon.
     node: Option<String>,
+    level_check: Arc<tokio::sync::OnceCell<()>>,
 }
 
 impl Connection {
     fn new(channel: Channel) -> Self {
-        Self { channel, remote_context: None, stand_in: None, permits_stale: false, node: None }
+        Self {
+            channel,
+            remote_context: None,
+            stand_in: None,
+            permits_stale: false,
+            node: None,
+            level_check: Arc::default(),
+        }
     }
 
     async fn to_ssh(ssh: &SharedSsh, login: Login) -> Result<Self, Error> {
@@ -301,8 +306,9 @@ impl Connection {
     }
 
     pub fn control(&self) -> ControlClient {
-        let channel =
+        let inner =
             ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
+        let channel = CheckedChannel { inner, checked: self.level_check.clone() };
         ControlClient::new(rpc::Channel::new(InterceptedService::new(channel, Traced)))
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
@@ -328,24 +334,7 @@ impl Connection {
         self.remote_context.is_some()
     }
 
-    /// Fails if the daemon is too old to forward requests to other nodes: it would change its own
-    /// objects instead. Remote managers need no check, because old ones deny such requests.
-    pub async fn check_reaches_nodes(&self) -> Result<(), Error> {
-        if self.is_remote() && self.stand_in.is_none() {
-            return Ok(());
-        }
-        let status =
-            DaemonClient::new(self.channel.clone()).get_status(GetStatusRequest {}).await?;
-        if status.feature_level >= MACHINE_REQUESTS_LEVEL {
-            return Ok(());
-        }
-        let problem = "the daemon has an earlier version, which does not reach the objects of other \
-                       nodes: upgrade it, or run the command on the node";
-        Err(Error::Failed(problem.to_owned()))
-    }
-
-    /// The same connection, for the containers, images, volumes and networks of another node. Call
-    /// [`Self::check_reaches_nodes`] first.
+    /// The same connection, for the containers, images, volumes and networks of another node.
     pub fn on_node(&self, node: &str) -> Self {
         Self { node: Some(node.to_owned()), ..self.clone() }
     }

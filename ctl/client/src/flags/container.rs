@@ -69,7 +69,9 @@ fn parse_rate(text: &str) -> Result<String, String> {
 /// Parses `--security-opt`. A seccomp profile is read from a file on the machine of the client.
 fn security_option(text: &str) -> Result<SecurityOption, String> {
     security::security_option(text, |path| {
-        std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))
+        std::fs::File::open(path)
+            .and_then(types::text_file::read)
+            .map_err(|error| format!("{path}: {error}"))
     })
 }
 

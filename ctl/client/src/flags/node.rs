@@ -83,7 +83,6 @@ impl NodesFlags {
             let (printed, note) = tokio::join!(list, Box::pin(scope::note(&connection)));
             return printed.map(|()| note.into_iter().for_each(output::note));
         }
-        connection.check_reaches_nodes().await?;
         let all_nodes = nodes(&connection).await?;
         let read_node = async |_: &Node, connection: &Connection| read(connection).await;
         let (rows, errors) = read_nodes(&connection, &all_nodes, sizes, read_node).await;

@@ -9,7 +9,7 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
 
-use types::text_file::without_mark;
+use types::text_file;
 use zeroize::Zeroizing;
 
 use crate::error::Error;
@@ -37,7 +37,7 @@ pub fn from_flag_or_file(
         (None, Some(path)) if path == Path::new("-") => standard_input(input_name),
         (None, Some(path)) => {
             let text = File::open(path)
-                .and_then(read_bounded)
+                .and_then(|file| read_secret(file.take(LINE_LEN_MAX)))
                 .map_err(|source| Error::File { path: path.to_owned(), source })?;
             single_word(input_name, &text)
         }
@@ -50,9 +50,8 @@ pub fn from_flag_or_file(
 
 /// Reads a password from standard input. It can have spaces and line breaks, like a JSON key file.
 pub fn password_from_stdin() -> Result<String, Error> {
-    let mut text = String::new();
-    let read = std::io::stdin().take(PASSWORD_LEN_MAX).read_to_string(&mut text);
-    read.map_err(|error| unreadable("password", &error))?;
+    let text = read_secret(std::io::stdin().take(PASSWORD_LEN_MAX))
+        .map_err(|error| unreadable("password", &error))?;
     let line = text.strip_suffix('\n').unwrap_or(&text);
     non_empty_password(line.strip_suffix('\r').unwrap_or(line))
 }
@@ -178,19 +177,23 @@ fn standard_input(input_name: &str) -> Result<String, Error> {
     if input.is_terminal() {
         output::note(format!("Paste the {input_name} and press Enter, then Ctrl-D:"));
     }
-    let text = read_bounded(input).map_err(|error| unreadable(input_name, &error))?;
+    let text =
+        read_secret(input.take(LINE_LEN_MAX)).map_err(|error| unreadable(input_name, &error))?;
     single_word(input_name, &text)
 }
 
-fn read_bounded(from: impl std::io::Read) -> std::io::Result<String> {
-    let mut text = String::new();
-    from.take(LINE_LEN_MAX).read_to_string(&mut text)?;
-    Ok(text)
+/// A secret can start with `#`, so none of its lines is a comment.
+fn read_secret(mut from: impl std::io::Read) -> std::io::Result<String> {
+    let mut bytes = Zeroizing::new(vec![]);
+    from.read_to_end(&mut bytes)?;
+    let text = text_file::decode(&bytes);
+    text_file::check_value(&text).map_err(std::io::Error::other)?;
+    Ok(text.into_owned())
 }
 
-/// Strips a byte order mark and surrounding whitespace, and checks that one word remains.
+/// Strips surrounding whitespace, and checks that one word remains.
 fn single_word(input_name: &str, text: &str) -> Result<String, Error> {
-    let text = without_mark(text).trim();
+    let text = text.trim();
     if text.is_empty() {
         return Err(Error::Usage(format!("the {input_name} is empty")));
     }
@@ -209,8 +212,8 @@ mod tests {
     #[test]
     fn input_must_be_one_word() {
         assert_eq!(single_word("token", " SWMTKN-1\n").unwrap(), "SWMTKN-1");
-        let text = "\u{feff}SWMTKN-1\r\n";
-        assert_eq!(single_word("token", text).unwrap(), "SWMTKN-1");
+        let text = read_secret("\u{feff}SWMTKN-1\r\n".as_bytes()).unwrap();
+        assert_eq!(single_word("token", &text).unwrap(), "SWMTKN-1");
         assert!(single_word("token", "\n").is_err());
         assert!(single_word("token", "a\nb").is_err());
     }

@@ -52,9 +52,7 @@ fn read_key<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
     std::fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|source| Error::File { path: path.to_owned(), source })?;
-    // A file that is not UTF-8 is parsed as an empty text, which fails as an invalid key.
-    let text = std::str::from_utf8(&bytes).unwrap_or_default();
-    text.parse().map_err(|error| invalid(path, &error))
+    types::text_file::decode(&bytes).parse().map_err(|error| invalid(path, &error))
 }
 
 fn invalid(path: &Path, error: &KeyError) -> Error {

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use types::ChangePlan;
-use types::change_plan::{ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
+use types::change_plan::{ObjectEffect, ObjectPlan, Objection, TaskEffect, TaskPlan};
 
 use crate::error::Error;
 use crate::output::format::{Format, json, print_objects};
@@ -50,12 +50,15 @@ pub fn objects_text(plan: &ChangePlan) -> String {
     if let Some(target) = &plan.target {
         push_line(&mut page, target);
     }
-    for warning in &plan.warnings {
+    for warning in plan.warnings_and_risks() {
         push_line(&mut page, format!("warning: {warning}"));
     }
-    // The warnings in the plan of a node repeat its objections.
-    for objection in plan.objections.iter().filter(|found| !plan.warnings.contains(&found.reason)) {
-        push_line(&mut page, format!("{} waits while {}", objection.service, objection.reason));
+    for Objection { service, reason, .. } in &plan.objections {
+        if plan.is_of_node() {
+            push_line(&mut page, format!("warning: {reason}"));
+        } else {
+            push_line(&mut page, format!("{service} waits while {reason}"));
+        }
     }
     for object in &plan.objects {
         push_object(&mut page, object);

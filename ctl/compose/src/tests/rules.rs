@@ -133,7 +133,7 @@ fn links_become_aliases_unless_the_name_is_taken() {
 #[test]
 fn links_change_no_deployed_service_under_dockers_rules() {
     let linked = file("links: ['b:db']", "");
-    // Earlier releases have deployed the files as if they had no link.
+    // The stored services were deployed as if the files had no link.
     for (earlier, warning_count) in [(&file("", ""), 1), (&linked, 0)] {
         let services = earlier.load(DOCKER_STACK).unwrap().stack().services;
         let deployed = Deployed { services: services.clone(), ..Deployed::default() };

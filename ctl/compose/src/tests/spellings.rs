@@ -28,10 +28,11 @@ fn files_as_people_save_them_have_the_same_result() {
     let byte_order_mark = std::iter::once(0xfeff);
     let utf16: Vec<u8> =
         byte_order_mark.chain(CLEAN.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-    let variants: [(&str, Vec<u8>); 13] = [
+    let variants: [(&str, Vec<u8>); 14] = [
         ("byte order mark", format!("\u{feff}{CLEAN}").into()),
         ("CRLF", CLEAN.replace('\n', "\r\n").into()),
         ("UTF-16", utf16),
+        ("comment in Latin-1", [b"# caf\xe9\n", CLEAN.as_bytes()].concat()),
         ("tab after the colon", CLEAN.replace("image: ", "image:\t").into()),
         ("port that YAML 1.1 reads as a number", CLEAN.replace("\"22:22\"", "22:22").into()),
         ("unquoted number", CLEAN.replace("\"1\"", "1").into()),
@@ -56,6 +57,7 @@ fn files_as_people_save_them_have_the_same_result() {
         ("image: ", "image:\u{a0}", "replace the non-breaking space"),
         ("services", "```yaml\nservices", "remove the lines with ```"),
         ("services", "name: Größe\nservices", "project name \"Größe\": use letters"),
+        ("content: x", "content: caf\u{fffd}", "it is not valid UTF-8"),
         ("nginx:1", "Nginx:1", "services.web.image"),
     ] {
         let errors = FakeSource::new(&CLEAN.replace(from, to)).errors(DOCKER_STACK);
@@ -84,7 +86,7 @@ fn env_files_as_people_save_them_have_the_same_result() {
                 assert_eq!(spec.task.container.env, ["A=1", "B=2"], "{name} {bytes:?}");
             }
             let errors = source(name, b"A=1\nB=caf\xe9\n").errors(target);
-            assert!(errors.contains("line 2 is not valid UTF-8"), "{errors}");
+            assert!(errors.contains("line 2: it is not valid UTF-8"), "{errors}");
         }
     }
 }

@@ -136,8 +136,7 @@ fn note_on_past(view: &View<'_>) -> Markup {
             "The charts cover " (read.len()) " of " (view.swarm.nodes.len()) " nodes."
         } @else {
             @for entry in missing.iter().take(NAMES_MAX) {
-                "The charts lack node " (entry.name) ", which "
-                @if entry.is_ready() { "has an earlier version. " } @else { "is not connected. " }
+                "The charts lack node " (entry.name) ", which is not connected. "
             }
             @if missing.len() > NAMES_MAX { "They also lack " (human::count(missing.len() - NAMES_MAX, "other node")) "." }
         }

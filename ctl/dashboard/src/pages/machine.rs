@@ -110,7 +110,7 @@ fn machine_volumes(view: &View<'_>) -> Option<Markup> {
 fn swarm_volumes(view: &View<'_>) -> Option<Markup> {
     let swarm = view.swarm;
     let Some(volumes) = &swarm.volumes else {
-        return Some(html! { p.note { "Upgrade the managers to see the volumes of the swarm." } });
+        return Some(html! { p.note { "A deployer cannot see the volumes of the swarm." } });
     };
     let shown = volumes.iter().filter(|volume| view.feeds.matches([&*volume.name]));
     table(&["Name", "Owner", "Node", "Size", "State", "Last backup"], shown, |volume| {

@@ -85,11 +85,7 @@ impl<'a> Joiner<'a> {
         } else if self.is_lost(&node_id).await? {
             line.show("reconnecting");
             let request = ReconnectRequest { remote_addrs: self.manager_addresses().await? };
-            match daemon.daemon()?.reconnect(request).await {
-                // A daemon of an earlier release can only find its managers by itself.
-                Err(status) if status.code() == Code::Unimplemented => {}
-                reconnected => drop(reconnected?),
-            }
+            daemon.daemon()?.reconnect(request).await?;
         }
         let node = match retry(READY_TIMEOUT, async || self.ready_node(&node_id).await).await {
             // An unreachable manager would keep all upgrades and reboots from starting.

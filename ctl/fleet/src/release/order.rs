@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 
 use ctl_client::error::Error;
 use proto::convert::NodeView;
+use types::feature_level::release_number;
 
 use super::{Release, Variant};
 
@@ -73,11 +74,6 @@ fn check_same(version: &str, of_swarm: &str, history: &str) -> Result<(), Error>
         "the swarm has version {of_swarm}, but this swarmctl would install {version}: {remedy}, or \
          name the swarm's release with --release"
     )))
-}
-
-/// The numbers of `0.3.0` or `0.3.0+1a2b3c4d`.
-pub(super) fn release_number(version: &str) -> Vec<u64> {
-    version.split(['.', '+']).take(3).map_while(|number| number.parse().ok()).collect()
 }
 
 /// Whether `version`, whose commits are in `history`, certainly follows another version.

@@ -5,6 +5,7 @@ use ctl_client::output;
 use futures::future::join_all;
 use proto::convert::NodeView;
 use proto::maintenance::{GetStatusResponse, Installation};
+use types::feature_level::{PREVIOUS_LEVEL, check_next_release, release_number};
 
 use crate::facts::{MANAGED_BY_APT, lack_of_space};
 use crate::health::sort_for_upgrade;
@@ -53,6 +54,9 @@ pub(super) async fn create(
     if release.is_none() && rolled_back.is_none() {
         return Err(Error::Failed("no node has a previous version: use --release".to_owned()));
     }
+    if release.is_none() {
+        check_way_back(swarm.level, &statuses)?;
+    }
     let mut steps = vec![];
     let mut errors = vec![];
     for (view, inspection) in views.into_iter().zip(inspected) {
@@ -75,6 +79,24 @@ pub(super) async fn create(
     Ok(steps)
 }
 
+/// Fails if a rollback would install a release that rejects the swarm. Another build of the same
+/// release has the same level.
+fn check_way_back(level: u32, statuses: &[&GetStatusResponse]) -> Result<(), Error> {
+    let release = |version: &str| release_number(version).into_iter().take(2).collect::<Vec<_>>();
+    let latest = latest_version(statuses);
+    let mut returning = statuses.iter().filter(|status| {
+        !status.previous_version.is_empty() && Some(status.version.as_str()) == latest
+    });
+    match returning.find(|status| release(&status.previous_version) < release(&status.version)) {
+        Some(status) if level > PREVIOUS_LEVEL => Err(Error::Failed(format!(
+            "the swarm uses features that version {} lacks, so it cannot return: restore a backup \
+             from before the upgrade instead",
+            status.previous_version
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// The version that the latest upgrade has installed. If that upgrade stopped halfway, a rollback
 /// must leave the other nodes alone, although they also have a previous version.
 fn latest_version<'a>(statuses: &[&'a GetStatusResponse]) -> Option<&'a str> {
@@ -93,6 +115,7 @@ async fn decide(
         Some(release) => {
             let version = release.version(&variant, &status.version).await?;
             release.check_upgrade(&version, &status.version)?;
+            check_next_release(&status.version, &version).map_err(Error::Failed)?;
             version
         }
         None if rolled_back == Some(&status.version) && !status.previous_version.is_empty() => {
@@ -166,5 +189,21 @@ mod tests {
             });
         }
         assert_eq!(versions, ["2", "Keep", "Keep"]);
+    }
+
+    #[test]
+    fn new_feature_only_ends_the_way_back_to_another_release() {
+        for (previous, level, is_allowed) in [
+            ("0.5.0", PREVIOUS_LEVEL, true),
+            ("0.5.0", PREVIOUS_LEVEL + 1, false),
+            ("0.6.0+1a2b3c4d", PREVIOUS_LEVEL + 1, true),
+        ] {
+            let status = GetStatusResponse {
+                previous_version: previous.to_owned(),
+                version: "0.6.1".to_owned(),
+                ..GetStatusResponse::default()
+            };
+            assert_eq!(check_way_back(level, &[&status]).is_ok(), is_allowed, "{previous} {level}");
+        }
     }
 }

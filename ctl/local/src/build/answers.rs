@@ -39,8 +39,6 @@ const ONLY_FILE: u32 = 0;
 /// The rules for the files that are listed, besides the paths that the node names.
 #[derive(Default)]
 pub(super) struct Selection {
-    /// The sources in each context, for a node that does not name them. With `None`, it gets all.
-    pub(super) guess: Option<BTreeMap<String, Vec<ReadPath>>>,
     pub(super) private: PrivateFiles,
     /// The warnings about private files, which would otherwise vanish among the progress.
     pub(super) warnings: RefCell<BTreeSet<String>>,
@@ -137,9 +135,8 @@ impl<'a> Answers<'a> {
     pub(super) async fn run(mut self, mut questions: mpsc::Receiver<Response>) -> Infallible {
         while let Some(question) = questions.recv().await {
             let answered = match question {
-                Response::List(context) => self.list(&context, None).await,
                 Response::ListPaths(wire::ListPaths { context, paths }) => {
-                    self.list(&context, Some(paths.into_iter().map(from_wire).collect())).await
+                    self.list(&context, &Vec::from_iter(paths.into_iter().map(from_wire))).await
                 }
                 Response::Read(read) => self.read(read).await,
                 Response::Secret(id) => self.secret(&id).await,
@@ -188,32 +185,24 @@ impl<'a> Answers<'a> {
         Ok(())
     }
 
-    /// `paths` are the sources that the build reads, if the node has named them.
-    async fn list(&mut self, context: &str, paths: Option<Vec<ReadPath>>) -> Result<(), String> {
+    /// `paths` are the sources that the build reads.
+    async fn list(&mut self, context: &str, paths: &[ReadPath]) -> Result<(), String> {
         let mut listed = match self.directories.get(context) {
             Some((directory, ignore)) => {
                 let directory = directory.clone();
                 let ignore = ignore.clone();
-                let listing = move || context::list(&directory, &ignore);
-                let joined = tokio::task::spawn_blocking(listing).await;
-                joined.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?
+                let listing = background::blocking(move || context::list(&directory, &ignore));
+                listing.await.map_err(|error| error.to_string())?
             }
             None => Listed::default(),
         };
-        // `unlisted` has the paths that are not UTF-8. Warn here, because an older daemon ignores
-        // that field, and so does not report a step that needs such a file.
+        // `unlisted` has the paths that are not UTF-8.
         if let Some(path) = listed.unlisted.first() {
             output::note(format_args!(
                 "warning: files whose names are not UTF-8 are not sent, such as {path}"
             ));
         }
-        if let Some(paths) = &paths {
-            listed.narrow(paths);
-        } else if let Some(guess) = &self.selection.guess {
-            let unread =
-                listed.narrow(guess.get(&context.to_lowercase()).map_or(&[], Vec::as_slice));
-            listed.unlisted.extend(unread);
-        }
+        listed.narrow(paths);
         if let Some((directory, _ignore)) = self.directories.get(context) {
             self.selection.check(directory, &listed);
         }
@@ -236,8 +225,7 @@ impl<'a> Answers<'a> {
             }
         }
         let shared = Arc::new(listed);
-        let sent = paths.map(|paths| (Reading::new(context, &paths), Arc::clone(&shared)));
-        self.selection.sent.borrow_mut().extend(sent);
+        self.selection.sent.borrow_mut().push((Reading::new(context, paths), Arc::clone(&shared)));
         self.listings_by_context.insert(context.to_owned(), shared);
         Ok(())
     }
@@ -264,8 +252,7 @@ impl<'a> Answers<'a> {
             }
             sender.flush().map_err(|error| error.to_string())
         };
-        let sent = tokio::task::spawn_blocking(sending).await;
-        sent.map_err(|error| error.to_string())?
+        background::blocking(sending).await
     }
 
     async fn secret(&self, id: &str) -> Result<(), String> {

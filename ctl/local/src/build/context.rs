@@ -54,8 +54,8 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// Keeps only what a build with these sources reads. Returns the paths of the other files.
-    pub(super) fn narrow(&mut self, paths: &[ReadPath]) -> Vec<String> {
+    /// Keeps only what a build with these sources reads.
+    pub(super) fn narrow(&mut self, paths: &[ReadPath]) {
         let entries = self.files.iter().map(|file| {
             let kind = match file.link_target.as_str() {
                 "" if file.mode & TYPE_MASK == DIRECTORY => EntryKind::Directory,
@@ -65,23 +65,17 @@ impl Listed {
             (file.path.as_str(), kind)
         });
         let usages = dockerfile::usages(paths, &entries.collect::<Vec<_>>());
-        let mut unread = Vec::new();
         for (file, usage) in std::mem::take(&mut self.files).into_iter().zip(usages) {
             match usage {
                 Usage::Read => self.files.push(file),
-                Usage::Name => {
-                    let path = file.path.clone();
-                    self.files.push(ContextFile {
-                        path,
-                        mode: DIRECTORY | 0o755,
-                        ..ContextFile::default()
-                    });
-                    unread.push(file.path);
-                }
-                Usage::Nothing => unread.push(file.path),
+                Usage::Name => self.files.push(ContextFile {
+                    path: file.path,
+                    mode: DIRECTORY | 0o755,
+                    ..ContextFile::default()
+                }),
+                Usage::Nothing => {}
             }
         }
-        unread
     }
 }
 
@@ -201,7 +195,7 @@ pub(super) fn default_dockerfile(directory: &Path) -> PathBuf {
 /// Reads an ignore file, and returns its patterns and its text. A missing file counts as empty.
 pub(crate) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
     let bytes = if path.is_file() { read_start(path, FILE_BYTES_MAX)? } else { Vec::new() };
-    let text = String::from_utf8_lossy(&bytes).into_owned();
+    let text = types::text_file::decode(&bytes).into_owned();
     let ignore = Ignore::parse(&text)
         .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
     Ok((ignore, text))
@@ -338,8 +332,7 @@ mod tests {
         }
         std::os::unix::fs::symlink("page", dir.path().join("link")).unwrap();
         let mut listed = list(dir.path(), &Ignore::default()).unwrap();
-        let unread = listed.narrow(&["link", "pasword"].map(ReadPath::of_mount));
-        assert_eq!(unread, ["password", "token"]);
+        listed.narrow(&["link", "pasword"].map(ReadPath::of_mount));
         let sizes: Vec<_> = listed.files.iter().map(|file| (&*file.path, file.size)).collect();
         assert_eq!(sizes, [("link", 4), ("page", 4), ("password", 0)]);
     }

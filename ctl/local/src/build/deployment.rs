@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use background::blocking;
 use compose::{Project, Service};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
@@ -23,8 +24,22 @@ pub enum Image {
     Kept(BuildRecord),
     /// It has no record if its inputs are not known.
     Built { digest: String, record: Option<BuildRecord> },
-    /// A plan has not built it. Unless an input is known to differ, the image may stay the same.
-    Pending { has_new_inputs: bool },
+    /// A plan has not built it.
+    Pending(Novelty),
+}
+
+/// Whether a build would give another image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Novelty {
+    /// An input is known to differ.
+    Certain,
+    Possible,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cache {
+    Used,
+    Ignored,
 }
 
 impl Image {
@@ -32,7 +47,7 @@ impl Image {
         match self {
             Self::Kept(record) => record.image.split_once('@').map(|(_, digest)| digest),
             Self::Built { digest, .. } => Some(digest),
-            Self::Pending { .. } => None,
+            Self::Pending(_) => None,
         }
     }
 }
@@ -52,7 +67,7 @@ pub struct Builds<'a> {
     pub written_images: &'a BTreeMap<String, String>,
     /// The records that the managers offer, the preferred one first.
     pub reusable: &'a [BuildRecord],
-    pub no_cache: bool,
+    pub cache: Cache,
 }
 
 type Images = BTreeMap<String, Image>;
@@ -65,7 +80,10 @@ impl<'a> Builds<'a> {
         goal: Goal,
         warns_of: WarnsOf<'_>,
     ) -> Result<BTreeMap<String, Image>, Error> {
-        let flags: &[&str] = if self.no_cache { &["--no-cache"] } else { &[] };
+        let flags: &[&str] = match self.cache {
+            Cache::Used => &[],
+            Cache::Ignored => &["--no-cache"],
+        };
         let mut images = Images::new();
         let mut built = BuiltServices::default();
         for service in self.with_bases(self.project.start_order()) {
@@ -80,18 +98,14 @@ impl<'a> Builds<'a> {
                 let inputs = comparable?;
                 candidates.into_iter().find(|record| inputs.matches(&record.inputs, &record.paths))
             });
-            let image = match (same.await?, goal) {
+            let image = match (same.await, goal) {
                 (Some(record), _) if !self.is_forced(service) => Image::Kept(record),
                 (same, Goal::Plan) => {
                     let has_new_base = self.bases(service).iter().any(|base| {
-                        matches!(
-                            images.get(&base.name),
-                            Some(Image::Pending { has_new_inputs: true })
-                        )
+                        matches!(images.get(&base.name), Some(Image::Pending(Novelty::Certain)))
                     });
-                    Image::Pending {
-                        has_new_inputs: has_new_base || (is_compared && same.is_none()),
-                    }
+                    let differs = has_new_base || (is_compared && same.is_none());
+                    Image::Pending(if differs { Novelty::Certain } else { Novelty::Possible })
                 }
                 (_, Goal::Deploy) => self.build(service, flags, &images, &mut built).await?,
             };
@@ -118,7 +132,7 @@ impl<'a> Builds<'a> {
         let outcome = outcome.expect("only services with a section `build` need one");
         let digest = outcome.built.digest;
         let known = inputs.filter(|_| outcome.built.has_known_inputs);
-        let measured = blocking(move || known?.after_build(&outcome.sent)).await?;
+        let measured = blocking(move || known?.after_build(&outcome.sent)).await;
         // The images of the project are part of the inputs.
         let mut bases = outcome.built.bases;
         bases.retain(|name, _| !self.built_services().any(|own| is_same_tag(own.image(), name)));
@@ -154,7 +168,8 @@ impl<'a> Builds<'a> {
 
     fn is_forced(&self, service: &Service) -> bool {
         let mut flags = service.build.iter().flat_map(|section| &section.flags);
-        self.no_cache || flags.any(|flag| flag == "--pull" || flag.starts_with("--no-cache"))
+        self.cache == Cache::Ignored
+            || flags.any(|flag| flag == "--pull" || flag.starts_with("--no-cache"))
     }
 
     fn written<'s>(&'s self, service: &'s Service) -> &'s str {
@@ -207,10 +222,4 @@ fn tag_of(name: &str) -> Option<Reference> {
 
 fn is_same_tag(first: &str, second: &str) -> bool {
     tag_of(first).zip(tag_of(second)).is_some_and(|(first, second)| first.is_same_tag(&second))
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::Failed(error.to_string()))
 }

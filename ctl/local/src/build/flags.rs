@@ -220,6 +220,7 @@ impl Build {
             agents: self.ssh.iter().map(|agent| agent.id.clone()).collect(),
             cache_to: self.cache_to.as_ref().map(CacheTarget::for_daemon),
             pushes: self.push,
+            // previous release: without this flag, its daemon does not name the paths that it reads.
             lists_paths: true,
             shell: self.shell.then(|| wire::ShellOptions { has_terminal: super::has_terminal() }),
             ..wire::Start::default()

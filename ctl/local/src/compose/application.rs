@@ -23,7 +23,7 @@ use syntax::duration::grace_period;
 use super::{hooks, network, volumes};
 use crate::build::project::{BuiltServices, build, needs_build};
 use crate::container::new::{Image, PullPolicy};
-use crate::volume::paths::{Rival, second_writers, written_paths};
+use crate::volume::paths::{writing_tasks, written_paths};
 
 /// Suffix of a new container while the old container still has its name. The new one has never run.
 pub(super) const NEW_SUFFIX: &str = ".replacement";
@@ -59,9 +59,7 @@ impl Application {
         let tasks: Vec<_> =
             services.iter().map(|service| self.project.container(service, 1).spec.task).collect();
         let paths = written_paths(tasks.iter().map(|task| &**task));
-        for text in second_writers(&self.connection, Rival::Tasks, &paths).await? {
-            output::note(format!("warning: {text}"));
-        }
+        output::warnings(&writing_tasks(&self.connection, &paths).await?);
         let mounts = tasks.iter().flat_map(|task| &task.container.mounts);
         let mounted = mounts.map(|mount| mount.source.clone()).collect();
         volumes::check_owners(&self.connection, Some(&self.project), &mounted).await

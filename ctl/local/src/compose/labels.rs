@@ -80,7 +80,7 @@ pub(super) async fn has_settings(
     if let Some(own_label) = old.labels.get(OWN_HASH_LABEL) {
         return Ok(Some(own_label) == wanted_hash);
     }
-    // Older releases of `swarmctl` stored their own hash in the label of Docker Compose.
+    // Containers stored before `OWN_HASH_LABEL` existed have our hash in Docker Compose's label.
     let docker_label = old.labels.get(DOCKER_HASH_LABEL);
     if docker_label == wanted_hash {
         return Ok(true);

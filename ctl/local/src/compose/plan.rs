@@ -244,7 +244,7 @@ impl<'a> Plan<'a> {
         let has_same_owners = spec
             .namespace_owners()
             .all(|key| old_owner_ids.next().is_some_and(|id| id.starts_with(key.as_str())));
-        // Earlier releases stored names instead of IDs in `volumes_from`.
+        // A stored container can have names instead of IDs in `volumes_from`.
         let sources = host_config.volumes_from.iter().map(|source| self.name_to_id(source));
         Ok(has_same_owners && sources.eq(spec.volumes_from))
     }

@@ -139,7 +139,7 @@ async fn load_and_connect(host: &Host, mut input: Input) -> Result<Application, 
     Ok(Application { connection, project })
 }
 
-/// The project name in lower case, as in Docker Compose. Earlier releases kept capitals, so the
+/// The project name in lower case, as in Docker Compose. Stored projects can have capitals, so the
 /// name stays as written if the node has containers, volumes or networks under that spelling.
 async fn name_on_node(host: &Host, written_name: String) -> Result<String, Error> {
     let lower_name = written_name.to_ascii_lowercase();

@@ -164,15 +164,10 @@ fn parse_endpoint(text: &str) -> Result<NetworkEndpoint, String> {
     Ok(endpoint)
 }
 
-/// Parses six bytes in hexadecimal notation, separated by colons or hyphens.
 fn parse_mac_address(text: &str) -> Result<String, String> {
-    let octets: Vec<&str> = text.split([':', '-']).collect();
-    let is_octet =
-        |octet: &&str| octet.len() == 2 && octet.bytes().all(|digit| digit.is_ascii_hexdigit());
-    if octets.len() != 6 || !octets.iter().all(is_octet) {
-        return Err(format!("{text:?} is not a valid MAC address like 92:d0:c6:0a:29:33"));
-    }
-    Ok(octets.join(":").to_ascii_lowercase())
+    let mac = types::network::parse_mac(text)
+        .ok_or_else(|| format!("{text:?} is not a valid MAC address like 92:d0:c6:0a:29:33"))?;
+    Ok(types::network::mac_text(&mac))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use types::volume_layout::is_data_path;
 
 use super::each::{Fallback, for_each_container};
 use super::foreground;
-use crate::volume::paths::{Rival, second_writers};
+use crate::volume::paths::writing_tasks;
 
 /// Start one or more stopped containers
 #[derive(Args, Debug)]
@@ -83,7 +83,7 @@ async fn warn_of_owners(connection: &Connection, key: &str) -> Result<(), Error>
         .iter()
         .filter(|mount| mount.kind == "bind" && mount.is_writable && is_data_path(&mount.source));
     let paths = binds.map(|mount| clean_path(&mount.source)).collect();
-    output::warnings(&second_writers(connection, Rival::Tasks, &paths).await?);
+    output::warnings(&writing_tasks(connection, &paths).await?);
     for mount in mounts.into_iter().filter(|mount| mount.kind == "volume" && mount.is_writable) {
         let request = InspectVolumeRequest { name: mount.name };
         let Some(volume) = connection.volumes()?.inspect(request).await?.volume else { continue };

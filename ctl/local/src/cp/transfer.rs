@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use archive::{Ids, Replaced, TarReader, Tree};
+use background::blocking;
 use ctl_client::error::Error;
 use ctl_client::output::{self, Stream};
 use proto::containers::containers_client::ContainersClient;
@@ -70,7 +71,7 @@ impl Source {
                     }
                 }
             }
-            Self::Local { file, name } => match blocking(move || file.pack(&name, sender)).await? {
+            Self::Local { file, name } => match blocking(move || file.pack(&name, sender)).await {
                 Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
                 packed => packed.map_err(|error| Error::Failed(error.to_string())),
             },
@@ -111,7 +112,7 @@ impl Sink {
                     let mut tar = TarReader::new(chunks, ARCHIVE).with_all_holes();
                     archive::extract(&mut tar, tree, ARCHIVE)
                 };
-                blocking(extract).await?.map_err(|error| Error::Failed(failure::chain(&error)))
+                blocking(extract).await.map_err(|error| Error::Failed(failure::chain(&error)))
             }
             Self::Container { client, path, keep_owners } => {
                 // `keep_kinds` refuses to replace a directory with a file, and the reverse. An
@@ -156,13 +157,5 @@ pub(crate) async fn send_files(
     let options = WriteFilesOptions { path: "/".to_owned(), owner, ..WriteFilesOptions::default() };
     let (packed, written) = tokio::join!(packing, write_to_container(client, options, chunks));
     // If the container refuses the files, the packer only sees a broken pipe.
-    written.and(packed?)
-}
-
-/// Runs blocking work outside of the async thread.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Error> {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|error| Error::Failed(format!("the copy failed: {error}")))
+    written.and(packed)
 }

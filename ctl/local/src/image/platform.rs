@@ -45,20 +45,15 @@ impl PlatformFlag {
     /// Fails if the node stores images for another platform.
     pub(crate) async fn check_node(&self, connection: &Connection) -> Result<(), Error> {
         let Some(wanted) = self.wanted() else { return Ok(()) };
-        match Box::pin(platform_of(connection)).await?.as_str() {
-            "" => Err(Error::Failed(
-                "this daemon does not report its platform: upgrade it, or omit --platform"
-                    .to_owned(),
-            )),
-            actual if is_same_platform(wanted, actual) => Ok(()),
-            actual => {
-                Err(Error::Failed(format!("this node receives images for {actual}, not {wanted}")))
-            }
+        let actual = Box::pin(platform_of(connection)).await?;
+        if is_same_platform(wanted, &actual) {
+            return Ok(());
         }
+        Err(Error::Failed(format!("this node receives images for {actual}, not {wanted}")))
     }
 }
 
-/// The platform of the node of `--node`, or else of the daemon. Empty if it is unknown.
+/// The platform of the node of `--node`, or else of the daemon.
 async fn platform_of(connection: &Connection) -> Result<String, Error> {
     let Some(key) = connection.node() else {
         let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
@@ -67,7 +62,7 @@ async fn platform_of(connection: &Connection) -> Result<String, Error> {
     let request = GetNodeRequest { key: key.to_owned() };
     let node = connection.control().get_node(request).await?.into_view()?.node;
     let platform = node.description.map(|description| description.platform.to_string());
-    Ok(platform.unwrap_or_default())
+    platform.ok_or_else(|| Error::Failed(format!("node {key} has not reported its platform yet")))
 }
 
 /// Compares the parts that both have. A single word is an operating system or an architecture.

@@ -9,7 +9,7 @@ use ctl_client::error::Error;
 use ctl_client::flags::parse::key_value;
 use proto::control::{ConnectNetworkRequest, DisconnectNetworkRequest};
 use proto::local;
-use tonic::{Code, Status};
+use tonic::Code;
 use types::network::predefined::canonical_key;
 
 use super::scopes::{Found, Scopes};
@@ -97,7 +97,7 @@ impl Connect {
             };
             match scopes.local()?.connect_network(local_request).await {
                 // The name can be that of a task, so the managers get the request below.
-                Err(status) if may_be_task && is_unknown_container(&status) => {}
+                Err(status) if may_be_task && status.code() == Code::NotFound => {}
                 connected => return Ok(connected.map(drop)?),
             }
         }
@@ -130,12 +130,6 @@ async fn can_have_tasks(scopes: &Scopes, network: &str) -> Result<bool, Error> {
     }
 }
 
-/// Whether the node has no such local container. An older daemon has no local containers, and
-/// responds with `PermissionDenied`.
-fn is_unknown_container(status: &Status) -> bool {
-    [Code::NotFound, Code::PermissionDenied].contains(&status.code())
-}
-
 impl Disconnect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let scopes = Scopes::connect(host).await?;
@@ -147,7 +141,7 @@ impl Disconnect {
                 force: self.force && !may_be_task,
             };
             match scopes.local()?.disconnect_network(request).await {
-                Err(status) if may_be_task && is_unknown_container(&status) => {}
+                Err(status) if may_be_task && status.code() == Code::NotFound => {}
                 disconnected => return Ok(disconnected.map(drop)?),
             }
         }

@@ -44,20 +44,11 @@ impl Prune {
             return self.prune_local(&connection.local_networks()?).await;
         }
         let scopes = Scopes::connect(host).await?;
-        // Older managers refuse all filters except `label`. With other filters, the swarm is
-        // therefore pruned first, so that a refusal leaves everything in place. Otherwise this
-        // node is pruned first, because that works without a quorum.
-        let is_swarm_first = self.flags.filters.iter().any(|filter| !filter.is("label"));
-        if is_swarm_first {
-            self.prune_swarm(&scopes).await?;
-        }
+        // This node is pruned first, because that works without a quorum.
         if scopes.has_local() {
             self.prune_local(scopes.local()?).await?;
         }
-        if !is_swarm_first {
-            self.prune_swarm(&scopes).await?;
-        }
-        Ok(())
+        self.prune_swarm(&scopes).await
     }
 
     async fn prune_local(&self, networks: &LocalNetworksClient) -> Result<(), Error> {

@@ -108,14 +108,7 @@ impl Scopes {
     /// The networks of the local node, including the predefined ones.
     pub(super) async fn local_networks(&self) -> Result<Vec<LocalNetwork>, Error> {
         let Some(local) = &self.local else { return Ok(vec![]) };
-        match local.list(ListNetworksRequest {}).await {
-            Ok(listed) => Ok(listed.networks),
-            // An older daemon has only networks of the swarm, and denies this unknown request.
-            Err(status) if status.code() == Code::PermissionDenied && self.has_manager => {
-                Ok(vec![])
-            }
-            Err(status) => Err(status.into()),
-        }
+        Ok(local.list(ListNetworksRequest {}).await?.networks)
     }
 
     /// The only network that `key` selects. The swarm is not searched for a predefined one.

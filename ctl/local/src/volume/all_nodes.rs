@@ -33,13 +33,10 @@ const TERMINAL_COLUMNS: [Column; 6] = [
     shown("LastBackup", "LAST BACKUP"),
 ];
 
-/// The volumes and risks that the managers know; `None` if they are too old, or if the user is a
-/// deployer.
+/// The volumes and risks that the managers know; `None` if the user is a deployer.
 pub async fn of_managers(connection: &Connection) -> Result<Option<SwarmVolumes>, Error> {
     match connection.control().list_swarm_volumes(ListSwarmVolumesRequest {}).await {
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Ok(None)
-        }
+        Err(status) if status.code() == Code::PermissionDenied => Ok(None),
         response => Ok(Some(response?.try_into()?)),
     }
 }
@@ -51,7 +48,6 @@ pub(super) async fn print(
 ) -> Result<(), Error> {
     let format = flags.format.as_ref();
     let connection = host.connect().await?;
-    connection.check_reaches_nodes().await?;
     let nodes = node::nodes(&connection).await?;
     let known = of_managers(&connection).await?;
     let views = known.iter().flat_map(|known| &known.volumes);

@@ -96,8 +96,8 @@ pub async fn needed_volumes(connection: &Connection, node: &str) -> Result<Vec<S
 pub async fn empty_node(connection: &Connection, node: &str) -> Result<BTreeSet<String>, Error> {
     let mut tried = BTreeSet::new();
     let mut errors = vec![];
-    // Older managers cannot plan. If a member is down already, the user has accepted that.
-    let are_sets_whole = missing_member(connection, node).await.is_ok_and(|found| found.is_none());
+    // If a member is down already, the user has accepted that.
+    let are_sets_whole = missing_member(connection, node).await?.is_none();
     loop {
         let mut needed = needed_volumes(connection, node).await?.into_iter();
         let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {

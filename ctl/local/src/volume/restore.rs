@@ -50,7 +50,7 @@ impl Restore {
         let trash = trash::list(&connection).await?;
         let select = |key: &String| only(&trash, key, &matches(&trash, key));
         let selected = self.keys.iter().map(select).collect::<Result<Vec<_>, _>>()?;
-        for node in trash.unlisted.iter().filter(|node| !node.is_too_old) {
+        for node in &trash.unlisted {
             output::note(format_args!(
                 "warning: node {} has not answered, and may have newer data",
                 node.hostname

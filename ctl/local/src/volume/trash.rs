@@ -12,7 +12,6 @@ use ctl_client::output::format::{Column, Format, Row, hidden, print_list, row, s
 use ctl_client::output::{self, human, natural};
 use futures::StreamExt as _;
 use proto::daemon::{EmptyTrashRequest, ListTrashRequest, RestoreFromTrashRequest, VolumeDisposal};
-use proto::legacy::is_unknown_to_manager;
 use types::NodeId;
 use types::volume_trash::{
     Disposal, PresentVolume, RestoreMode, Restored, TrashEntry, TrashListing,
@@ -75,8 +74,6 @@ pub struct NodeTrash {
 pub struct Unlisted {
     pub node: Option<NodeId>,
     pub hostname: String,
-    /// Whether the node or the manager has a release without a trash.
-    pub is_too_old: bool,
     pub error: Error,
 }
 
@@ -105,24 +102,12 @@ impl Trash {
         self.entries().filter(|found| is_meant(&found.entry.id)).collect()
     }
 
-    /// An error for each node that has a trash but has not listed it. The others get a note.
+    /// An error for each node that has not listed its trash.
     pub(super) fn gaps(&self) -> Vec<Error> {
-        let mut errors = vec![];
-        for Unlisted { hostname, is_too_old, error, .. } in &self.unlisted {
-            if *is_too_old && !self.nodes.is_empty() {
-                output::note(format_args!(
-                    "Node {hostname} has an earlier version, without a trash."
-                ));
-            } else if *is_too_old {
-                return vec![Error::Failed(format!(
-                    "node {hostname} or its manager has an earlier version, without a trash: run \
-                     `swarmctl upgrade`"
-                ))];
-            } else {
-                errors.push(Error::Failed(format!("the trash of {hostname} is unknown: {error}")));
-            }
-        }
-        errors
+        let to_error = |Unlisted { hostname, error, .. }: &Unlisted| {
+            Error::Failed(format!("the trash of {hostname} is unknown: {error}"))
+        };
+        self.unlisted.iter().map(to_error).collect()
     }
 }
 
@@ -138,11 +123,7 @@ pub async fn list(connection: &Connection) -> Result<Trash, Error> {
             Ok(TrashListing { entries, volumes }) => {
                 Ok(NodeTrash { node, hostname, entries, volumes })
             }
-            Err(error) => {
-                let is_too_old =
-                    matches!(&error, Error::Refused(status) if is_unknown_to_manager(status));
-                Err(Unlisted { node, hostname, is_too_old, error })
-            }
+            Err(error) => Err(Unlisted { node, hostname, error }),
         }
     });
     let results: Vec<_> =

@@ -12,7 +12,7 @@ use types::task::HIDDEN;
 /// Replaces each such value by [`HIDDEN`]. Variables keep their names, and empty values stay.
 pub fn hide_values(plan: &mut ChangePlan) {
     // The labels of a node come from no file, and explain where its tasks go.
-    let objects = plan.objects.iter_mut().filter(|object| object.kind != "node");
+    let objects = plan.objects.iter_mut().filter(|object| !object.is_node());
     for change in objects.flat_map(|object| &mut object.fields) {
         for text in [&mut change.old, &mut change.new].into_iter().flatten() {
             // The text is a plain value, or JSON for a list or an object.

@@ -7,10 +7,9 @@ use ctl_client::flags::list::{ListFlags, help};
 use ctl_client::output::format::{Column, Row, hidden, row, shown};
 use ctl_client::output::{self, human, natural};
 use proto::backups::ListSnapshotsRequest;
-use proto::control::{ListBackupsRequest, ListBackupsResponse};
-use tonic::Code;
+use proto::control::ListBackupsRequest;
 use types::Timestamp;
-use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot, rank};
+use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot};
 
 const COLUMNS: [Column; 11] = [
     shown("Name", "NAME"),
@@ -53,17 +52,8 @@ pub(super) struct Ls {
     list: ListFlags,
 }
 
-/// The list is empty if the managers are too old for backups, or to show them to a deployer.
 pub(crate) async fn list(connection: &Connection) -> Result<BackupList, Error> {
-    match connection.control().list_backups(ListBackupsRequest {}).await {
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Ok(BackupList::default())
-        }
-        response => decode(response?),
-    }
-}
-
-fn decode(response: ListBackupsResponse) -> Result<BackupList, Error> {
+    let response = connection.control().list_backups(ListBackupsRequest {}).await?;
     let mut backups =
         response.backups.into_iter().map(BackupView::try_from).collect::<Result<Vec<_>, _>>()?;
     backups.sort_by(|left, right| {
@@ -78,19 +68,15 @@ fn decode(response: ListBackupsResponse) -> Result<BackupList, Error> {
     })
 }
 
-/// The snapshots of a service, or with an empty name of the swarm, in the order of [`rank`].
+/// The snapshots of a service, or with an empty name of the swarm, in the order of
+/// [`types::backup::rank`].
 pub(crate) async fn snapshots(
     connection: &Connection,
     service: &str,
 ) -> Result<Vec<Snapshot>, Error> {
     let request = ListSnapshotsRequest { service: service.to_owned() };
     let response = connection.backups().list_snapshots(request).await?;
-    let mut snapshots =
-        response.snapshots.into_iter().map(Snapshot::try_from).collect::<Result<Vec<_>, _>>()?;
-    if !response.is_ranked {
-        rank(&mut snapshots, &[], Timestamp::now());
-    }
-    Ok(snapshots)
+    Ok(response.snapshots.into_iter().map(Snapshot::try_from).collect::<Result<_, _>>()?)
 }
 
 impl Ls {
@@ -113,11 +99,7 @@ impl Ls {
         let connection = host.connect().await?;
         let now = Timestamp::now();
         let Some(service) = &self.service else {
-            // A refusal must not look like a swarm without backups.
-            let list = match connection.control().list_backups(ListBackupsRequest {}).await {
-                Err(status) if status.code() == Code::Unimplemented => BackupList::default(),
-                response => decode(response?)?,
-            };
+            let list = list(&connection).await?;
             if list.address.is_empty() {
                 output::note(
                     "the swarm has no repository for backups: run `swarmctl backup setup`",

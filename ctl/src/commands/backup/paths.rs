@@ -25,6 +25,22 @@ pub(super) fn describe(task: &str, SavedPath { path, bytes, refusal }: &SavedPat
     }
 }
 
+/// What a node has reported about a path that the backups of a service newly have.
+enum NewPath {
+    Reported(SavedPath),
+    /// No node has measured it in time.
+    Unmeasured,
+}
+
+impl NewPath {
+    fn is_saved(&self) -> bool {
+        match self {
+            Self::Reported(reported) => reported.refusal.is_none(),
+            Self::Unmeasured => true,
+        }
+    }
+}
+
 /// Prints the paths that a command has added to the backups of these services, which now run. `before`
 /// has their earlier specs. The command has succeeded in any case, so a failure only warns.
 pub(crate) async fn print_new(
@@ -43,7 +59,7 @@ async fn try_print_new(
     before: &[ServiceSpec],
 ) -> Result<(), Error> {
     let deadline = Instant::now() + MEASURING_MAX;
-    let mut has_printed = false;
+    let mut is_any_saved = false;
     let running = specs.iter().filter(|spec| spec.mode.replicas() != Some(0));
     for spec in running.filter(|spec| spec.backup().is_some()) {
         let name = &spec.name;
@@ -58,34 +74,42 @@ async fn try_print_new(
         // Only the stored spec has the paths that the managers have noted.
         let request = GetServiceRequest { key: name.clone() };
         let stored = connection.control().get_service(request).await?.into_view()?.service;
-        let paths = stored.spec.saved_paths();
-        for path in paths.difference(&old.map(ServiceSpec::saved_paths).unwrap_or_default()) {
-            let found = measured(connection, name, path, deadline).await?;
-            has_printed |= found.as_ref().is_none_or(|found| found.refusal.is_none());
-            output::note(match found {
-                Some(found) => describe(name, &found),
-                None => format!("The backups of {name} have {path}, whose size is not known yet."),
+        let mut paths = stored.spec.saved_paths();
+        for known in old.into_iter().flat_map(ServiceSpec::saved_paths) {
+            paths.remove(&known);
+        }
+        for path in &paths {
+            let new = await_report(connection, name, path, deadline).await?;
+            is_any_saved |= new.is_saved();
+            output::note(match new {
+                NewPath::Reported(reported) => describe(name, &reported),
+                NewPath::Unmeasured => {
+                    format!("The backups of {name} have {path}, whose size is not known yet.")
+                }
             });
         }
     }
-    if has_printed {
+    if is_any_saved {
         output::note("To leave out a path, add exclude=PATH to the options of the backups.");
     }
     Ok(())
 }
 
-async fn measured(
+async fn await_report(
     connection: &Connection,
     service: &str,
     path: &str,
     deadline: Instant,
-) -> Result<Option<SavedPath>, Error> {
+) -> Result<NewPath, Error> {
     loop {
         let views: Vec<BackupView> = ls::list(connection).await?.backups;
         let own = views.into_iter().filter(|view| view.service == service);
         let found = own.flat_map(|view| view.record.result.paths).find(|found| found.path == path);
-        if found.is_some() || Instant::now() >= deadline {
-            return Ok(found);
+        if let Some(reported) = found {
+            return Ok(NewPath::Reported(reported));
+        }
+        if Instant::now() >= deadline {
+            return Ok(NewPath::Unmeasured);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -12,7 +12,6 @@ use zeroize::Zeroizing;
 
 /// Larger files are refused without reading them. All of them together have a lower limit.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 #[derive(Args, Debug)]
 #[group(id = "repository_flags")]
@@ -44,7 +43,8 @@ impl RepositoryFlags {
         for path in &self.env_file {
             variables.extend(read_variables(path)?);
         }
-        let key = key.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(key);
+        // A key can be random bytes, so it is not decoded. restic skips this byte order mark too.
+        let key = key.strip_prefix("\u{feff}".as_bytes()).unwrap_or(key);
         Ok(Repository {
             address: address.to_owned(),
             image: self.image.clone().unwrap_or_default(),
@@ -78,12 +78,12 @@ fn read_variables(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 /// The lines of a file as OpenSSH needs them, however an editor has saved it. Empty without a file.
 fn read_text(path: Option<&Path>) -> Result<String, Error> {
     let Some(path) = path else { return Ok(String::new()) };
-    let mut text = Zeroizing::new(String::new());
-    std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
+    let text = std::fs::File::open(path)
+        .and_then(|file| types::text_file::read(file.take(FILE_BYTES_MAX)))
+        .map(Zeroizing::new)
         .map_err(|source| Error::File { path: path.to_owned(), source })?;
     if text.trim().is_empty() {
         return Err(Error::Usage(format!("{} is empty", path.display())));
     }
-    Ok(text.trim_start_matches(BYTE_ORDER_MARK).lines().flat_map(|line| [line, "\n"]).collect())
+    Ok(text.lines().flat_map(|line| [line, "\n"]).collect())
 }

@@ -15,7 +15,6 @@ use proto::daemon::{
     BackupHeader, GetStatusRequest, RestoreOptions, RestoreRequest, RestoreResponse,
 };
 use types::backup::Repository;
-use types::feature_level::RESTORE_TEST_LEVEL;
 
 use super::repository::RepositoryFlags;
 use super::{file, images, summary};
@@ -76,9 +75,6 @@ impl Restore {
                 "this node is part of swarm {}: use a new machine, or `swarmctl leave --force` first",
                 status.cluster_id
             )));
-        }
-        if self.drill && status.feature_level < RESTORE_TEST_LEVEL {
-            return Err(Error::Failed("this daemon cannot run a drill: upgrade it".to_owned()));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), KeyUse::Decrypt)?;
         let source =

@@ -41,9 +41,6 @@ impl TestRestore {
 }
 
 async fn outcome(connection: &Connection, requested: &BackupRecord) -> Result<BackupView, Error> {
-    if !requested.test.due_at.is_set() {
-        return Err(Error::Failed("this manager cannot test restores: upgrade it".to_owned()));
-    }
     if !requested.has_snapshot() {
         return Err(Error::Failed("it has no snapshot yet".to_owned()));
     }
@@ -52,7 +49,7 @@ async fn outcome(connection: &Connection, requested: &BackupRecord) -> Result<Ba
             Progress::Ended
         }
         test if test.running_on.is_some() => Progress::Running,
-        _ => Progress::Blocked("no node that could run the service is ready and has this release"),
+        _ => Progress::Blocked("no node that could run the service is ready"),
     })
     .await?;
     match &view.record.test.failure {

@@ -242,7 +242,7 @@ async fn plan_next_version<Id: ContentKind>(
         let update = SpecUpdate::Change(&restart);
         match Box::pin(update_spec::plan(connection, service, &update, ImageFlags::default())).await
         {
-            Ok(planned) => plan = plan.with_risks(planned.risks),
+            Ok(planned) => plan.risks.extend(planned.risks),
             Err(error) => {
                 plan.warnings.push(format!("The risks for {service} are unknown: {error}"))
             }

@@ -201,7 +201,6 @@ impl Backend for Client {
         self.call(async move |mut connection| {
             let mut machine = Machine::default();
             if let Some(node) = node {
-                connection.check_reaches_nodes().await?;
                 connection = connection.on_node(&node.to_string());
             } else if !self.is_manager.get() {
                 machine.volumes =
@@ -216,7 +215,6 @@ impl Backend for Client {
     fn images(&self, node: Option<NodeId>) -> Call<'_, Vec<ImageSummary>> {
         self.call(async move |mut connection| {
             if let Some(node) = node {
-                connection.check_reaches_nodes().await?;
                 connection = connection.on_node(&node.to_string());
             }
             Ok(connection.images()?.list(ListImagesRequest {}).await?.images)
@@ -226,7 +224,6 @@ impl Backend for Client {
     fn measured_volumes(&self, node: Option<NodeId>) -> Call<'_, Vec<Volume>> {
         self.call(async move |mut connection| {
             if let Some(node) = node {
-                connection.check_reaches_nodes().await?;
                 connection = connection.on_node(&node.to_string());
             }
             Ok(connection.volumes()?.list(ListVolumesRequest { with_sizes: true }).await?.volumes)

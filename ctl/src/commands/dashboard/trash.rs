@@ -19,9 +19,7 @@ pub(super) async fn list(connection: &Connection) -> Result<Trash, Error> {
         }));
     }
     entries.sort_by_key(|trashed| std::cmp::Reverse(trashed.entry.created_at));
-    // A node of an earlier release has no trash.
-    let unlisted = listed.unlisted.into_iter().filter(|node| !node.is_too_old);
-    Ok(Trash { entries, unlisted: unlisted.map(|node| node.hostname).collect() })
+    Ok(Trash { entries, unlisted: listed.unlisted.into_iter().map(|node| node.hostname).collect() })
 }
 
 /// The entry with this ID, and the trash of its node.

@@ -79,7 +79,7 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
     }))
 }
 
-/// Any text can end with the error of a task, and daemons of earlier releases have logged these.
+/// Any text can end with the error of a task, also a line of a stored log.
 fn remove_program_output(json: &mut Value) {
     match json {
         Value::String(text) => text.truncate(program_output::without(text).len()),

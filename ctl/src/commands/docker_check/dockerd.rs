@@ -7,11 +7,10 @@ use std::time::Duration;
 use ctl_client::error::Error;
 use ctl_client::output;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-const RESPONSE_BYTES_MAX: u64 = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// Objects as Docker's API lists them. All except `networks` are empty unless Docker is a manager.
 #[derive(Default)]
@@ -51,24 +50,15 @@ pub(super) async fn read(socket: &Path) -> Result<Objects, Error> {
 }
 
 async fn get(socket: &Path, path: &str) -> io::Result<Value> {
-    let mut stream = UnixStream::connect(socket).await?;
-    // In HTTP/1.0, the body is everything until the end of the connection.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = vec![];
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
-    if response.len() as u64 == RESPONSE_BYTES_MAX {
-        let text = format!("the response exceeds {RESPONSE_BYTES_MAX} bytes");
-        return Err(io::Error::other(text));
-    }
-    let text = String::from_utf8_lossy(&response);
-    let (head, body) =
-        text.split_once("\r\n\r\n").ok_or_else(|| io::Error::other("the response is not HTTP"))?;
-    // The head begins like `HTTP/1.0 200 OK`.
-    let status = head.split(' ').nth(1).unwrap_or_default();
-    match status {
-        "200" => Ok(serde_json::from_str(body)?),
-        // `.3` and `.300` cut the texts to that many characters: a response can have any length.
-        _ => Err(io::Error::other(format!("{status:.3} {:.300}", body.trim()))),
+    let stream = UnixStream::connect(socket).await?;
+    let request = http::Request::get(format!("http://docker{path}"))
+        .body(Default::default())
+        .map_err(io::Error::other)?;
+    let response = http_once::send(Box::new(stream), request, RESPONSE_BYTES_MAX).await?;
+    let body = String::from_utf8_lossy(response.body());
+    match response.status() {
+        http::StatusCode::OK => Ok(serde_json::from_str(&body)?),
+        // `.300` cuts the text to that many characters: a response can have any length.
+        status => Err(io::Error::other(format!("{} {:.300}", status.as_u16(), body.trim()))),
     }
 }

@@ -116,7 +116,7 @@ impl Update {
     /// Asks about the objections, stores the change, and returns the other warnings.
     async fn change(&self, connection: &Connection, is_drain: bool) -> Result<Vec<String>, Error> {
         let apply = |spec: &mut NodeSpec| self.apply(spec);
-        // Older managers cannot plan, so a failure must not prevent the change.
+        // The plan only gives advice, so its failure must not prevent the change.
         let plan = node_spec::plan(connection, &self.node, apply).await.unwrap_or_else(|error| {
             let warning =
                 is_drain.then(|| format!("failed to check which services stay down: {error}"));
@@ -129,10 +129,10 @@ impl Update {
                 &[ObjectionKind::MemberDown, ObjectionKind::Migration, ObjectionKind::NoNode]
             }
         };
-        // An error gives no hint: older managers refuse this query, and cannot move volumes.
+        // This query only serves a hint, so its failure must not prevent the change either.
         let could_move = is_drain
             && !self.move_volumes
-            && !plan.warnings.is_empty()
+            && !(plan.warnings.is_empty() && plan.risks.is_empty() && plan.objections.is_empty())
             && needed_volumes(connection, &self.node).await.is_ok_and(|names| !names.is_empty());
         let hint = "to move the volumes of services, repeat the command with --move-volumes";
         let advice = could_move.then(|| {
@@ -147,8 +147,7 @@ impl Update {
                 output::note(format!("The drain waits while {reason}."));
             }
         }
-        let mut warnings = plan.warnings;
-        warnings.retain(|warning| plan.objections.iter().all(|found| found.reason != *warning));
+        let mut warnings = plan.warnings_and_risks();
         warnings.extend(could_move.then(|| hint.to_owned()));
         Ok(warnings)
     }

@@ -10,7 +10,6 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::{self, LocalBoxStream};
 use proto::containers::{WatchRequestsRequest, WatchRequestsResponse};
-use tonic::Code;
 use types::route::{LoggedRequest, ProxyStatus, RouteList, host_and_path};
 use types::{Node, Timestamp};
 
@@ -196,16 +195,7 @@ async fn open(
     node: &str,
     request: WatchRequestsRequest,
 ) -> Result<(Batch, LocalBoxStream<'static, Result<Batch, Error>>), Error> {
-    let mut responses = match connection.containers_of(id)?.watch_requests(request).await {
-        // A node denies the RPCs that it does not know to the manager.
-        Err(status)
-            if status.code() == Code::Unimplemented
-                || proto::legacy::is_unknown_to_node(&status) =>
-        {
-            return Err(Error::Failed("it has an earlier version: upgrade it".to_owned()));
-        }
-        opened => opened?,
-    };
+    let mut responses = connection.containers_of(id)?.watch_requests(request).await?;
     let first = to_batch(node, responses.message().await?.unwrap_or_default())?;
     let node = node.to_owned();
     let later = responses.map(move |response| {

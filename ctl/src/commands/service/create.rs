@@ -129,8 +129,6 @@ impl Create {
         let mut spec = self.into_spec(|name| std::env::var(name).ok())?;
         let connection = host.connect().await?;
         ContentChanges::find(&connection, &secrets, &configs).await?.apply(&mut spec);
-        super::settings::check_settings_supported(&connection, std::slice::from_ref(&spec), None)
-            .await?;
         let request = CreateServiceRequest {
             spec: Some((&spec).into()),
             image: Some(image_flags.options(&connection, &spec).await?),

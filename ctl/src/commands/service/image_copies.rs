@@ -8,7 +8,6 @@ use ctl_client::flags::node;
 use ctl_client::output;
 use tokio::time::Instant;
 use types::Node;
-use types::feature_level::{IMAGE_COPIES_LEVEL, unsupporting_manager};
 use types::image::Reference;
 use types::image_copies::Holders;
 
@@ -52,19 +51,16 @@ pub(crate) async fn wait(
     Error::join(errors.collect())
 }
 
-/// Whether an image has exactly one copy and a second one can be expected: all managers support
-/// image copies, and another node can receive it.
+/// Whether an image has exactly one copy, and another node can receive a second one.
 pub(crate) fn awaits_second_copy(image: &Reference, nodes: &[Node]) -> bool {
     let holders = Holders::of(image, nodes);
-    holders.available().count() == 1
-        && unsupporting_manager(nodes, IMAGE_COPIES_LEVEL).is_none()
-        && nodes.iter().any(|receiver| holders.can_supply(receiver))
+    holders.available().count() == 1 && nodes.iter().any(|receiver| holders.can_supply(receiver))
 }
 
 #[cfg(test)]
 mod tests {
     use types::node::{NodeImage, NodeState};
-    use types::{NodeRole, testing};
+    use types::testing;
 
     use super::*;
 
@@ -81,15 +77,11 @@ mod tests {
         let without_image = testing::node(2);
         let mut down = testing::node(3);
         down.status.state = NodeState::Down;
-        let mut old_manager = testing::node(4);
-        old_manager.spec.role = NodeRole::Manager;
-        old_manager.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;
         for (nodes, expected, why) in [
             (vec![with_image(1), without_image.clone()], true, "one copy"),
             (vec![with_image(1), with_image(5), without_image.clone()], false, "two copies"),
-            (vec![without_image.clone()], false, "no copy"),
+            (vec![without_image], false, "no copy"),
             (vec![with_image(1), down], false, "no other node runs"),
-            (vec![with_image(1), without_image, old_manager], false, "a manager is too old"),
         ] {
             assert_eq!(awaits_second_copy(&name, &nodes), expected, "{why}");
         }

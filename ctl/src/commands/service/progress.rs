@@ -1,7 +1,5 @@
 //! Receives the progress of services with the verdicts of the managers.
 
-mod older;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +12,6 @@ use types::deployment::progress::{Progress, TaskProgress};
 use types::deployment::verdict::{Goal, Verdict};
 use types::update::UpdateState;
 use types::{Service, TaskState, Timestamp, Version};
-
-use self::older::OlderManager;
 
 /// The last news of a service.
 #[derive(Clone, Debug)]
@@ -41,8 +37,8 @@ pub(crate) struct Reports {
 }
 
 /// Follows the services that a command waits for.
-pub(crate) struct Watch<'c> {
-    source: Source<'c>,
+pub(crate) struct Watch {
+    stream: Box<Streaming<wire::StackProgress>>,
     /// The versions that the command has written or read.
     versions: Vec<Version>,
     /// The numbers of the deployments that the user expects the result of.
@@ -50,14 +46,9 @@ pub(crate) struct Watch<'c> {
     reports: Reports,
 }
 
-enum Source<'c> {
-    Stream(Box<Streaming<wire::StackProgress>>),
-    Older(OlderManager<'c>),
-}
-
-impl<'c> Watch<'c> {
+impl Watch {
     pub(crate) async fn start(
-        connection: &'c Connection,
+        connection: &Connection,
         services: &[(Service, Goal)],
     ) -> Result<Self, Error> {
         let watched = services.iter().map(|(service, goal)| WatchedService {
@@ -65,15 +56,8 @@ impl<'c> Watch<'c> {
             goal: wire::WatchGoal::from(*goal).into(),
         });
         let request = WatchStackRequest { services: watched.collect() };
-        let source = match connection.control().watch_stack(request).await {
-            Ok(stream) => Source::Stream(Box::new(stream)),
-            Err(status) if proto::legacy::is_unknown_to_manager(&status) => {
-                Source::Older(OlderManager::new(connection, services))
-            }
-            Err(status) => return Err(status.into()),
-        };
         Ok(Self {
-            source,
+            stream: Box::new(connection.control().watch_stack(request).await?),
             versions: services.iter().map(|(service, _)| service.meta.version).collect(),
             deployments: services.iter().map(|(own, _)| own.present_deployment().number).collect(),
             reports: Reports { services: vec![None; services.len()], ..Reports::default() },
@@ -83,13 +67,8 @@ impl<'c> Watch<'c> {
     /// Waits for news. If the manager is lost, the error is [`Error::Connect`] with the reason.
     pub(crate) async fn next(&mut self) -> Result<&Reports, Error> {
         loop {
-            match &mut self.source {
-                Source::Stream(stream) => {
-                    let message = stream.message().await.map_err(lost)?;
-                    self.reports.add(message.ok_or_else(ended)?)?;
-                }
-                Source::Older(manager) => self.reports = manager.next().await?,
-            }
+            let message = self.stream.message().await.map_err(lost)?;
+            self.reports.add(message.ok_or_else(ended)?)?;
             // A message can show a service as it was before the change of this command.
             let mut reports = self.reports.services.iter().zip(&self.versions);
             if reports.all(|(report, version)| {
@@ -134,7 +113,7 @@ impl Reports {
         self.culprit = message.culprit.and_then(position);
         for (number, service) in message.services {
             if let Some(report) = position(number).and_then(|at| self.services.get_mut(at)) {
-                *report = Report::read(service, |_| {})?;
+                *report = Report::read(service)?;
             }
         }
         Ok(())
@@ -148,16 +127,11 @@ fn verdict(number: i32) -> Result<Verdict, Error> {
 }
 
 impl Report {
-    /// Returns `None` if the service was removed. A message lacks the times and failures of tasks,
-    /// which only the verdict needs. `complete` can add them.
-    fn read(
-        message: wire::ServiceProgress,
-        complete: impl FnOnce(&mut [TaskProgress]),
-    ) -> Result<Option<Self>, Error> {
+    /// Returns `None` if the service was removed.
+    fn read(message: wire::ServiceProgress) -> Result<Option<Self>, Error> {
         let Some(view) = message.service else { return Ok(None) };
         let ServiceView { service, running_tasks, .. } = view.try_into()?;
-        let mut tasks = Vec::from_iter(message.tasks.into_iter().filter_map(read_task));
-        complete(&mut tasks);
+        let tasks = Vec::from_iter(message.tasks.into_iter().filter_map(read_task));
         Ok(Some(Self {
             progress: Progress::new(Arc::new(service), &tasks, message.stopping_tasks),
             verdict: verdict(message.verdict.unwrap_or_default())?,
@@ -204,6 +178,7 @@ fn has_failed(task: &TaskProgress) -> bool {
     task.current && matches!(task.state, TaskState::Failed | TaskState::Rejected)
 }
 
+/// A message lacks the times and failures of tasks, which only the verdict of the managers needs.
 fn read_task(task: wire::TaskProgress) -> Option<TaskProgress> {
     let state = |number: u32| {
         u16::try_from(number).ok().and_then(TaskState::from_number).unwrap_or_default()

@@ -4,11 +4,9 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::list_deployments_request::Of;
 
 use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
-use crate::commands::history::deployments;
 use crate::commands::registry::ImageFlags;
 
 /// Revert changes to a service's configuration
@@ -30,10 +28,6 @@ pub(crate) struct Rollback {
 impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        if self.to.is_some() {
-            // Only checks that the daemon has a history: an older one would ignore `--to`.
-            deployments(&connection, Of::Service(self.service.clone())).await?;
-        }
         let update = self.to.map_or(SpecUpdate::Previous, SpecUpdate::Deployment);
         let service =
             update_spec::write(&connection, &self.service, &update, ImageFlags::default()).await?;

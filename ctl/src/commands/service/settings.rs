@@ -2,16 +2,13 @@
 //! the old ones), autoscaling, rebalancing and backups. This module edits them, and checks their conditions.
 
 use clap::Args;
-use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use ctl_client::flags::node;
-use types::feature_level::{RELEASE_LEVEL, required_level, unsupporting_manager};
+use types::ServiceSpec;
 use types::route::{Route, host_and_path};
 use types::service::labels::{
     self, AUTOSCALE, BACKUP, BACKUP_COMMAND, REBALANCE, ROUTE, UPDATE_LISTEN_TIMEOUT, UPDATE_MATCH,
     UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
 };
-use types::{Node, ServiceSpec};
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Releases and scaling")]
@@ -116,31 +113,4 @@ pub(super) fn check_scalable(spec: &ServiceSpec) -> Result<(), Error> {
          end it with --autoscale \"\"",
         spec.name
     )))
-}
-
-/// Fails if a manager is too old for the settings in `specs`. It would store them as labels without
-/// any effect, and, for example, update all tasks at once instead of in steps.
-pub(crate) async fn check_settings_supported(
-    connection: &Connection,
-    specs: &[ServiceSpec],
-    known_nodes: Option<&[Node]>,
-) -> Result<(), Error> {
-    let level = specs.iter().map(required_level).max().unwrap_or_default();
-    // `RELEASE_LEVEL` is the lowest feature level that one of these settings needs.
-    if level < RELEASE_LEVEL {
-        return Ok(());
-    }
-    let nodes = match known_nodes {
-        Some(nodes) => nodes,
-        None => &node::nodes(connection).await?,
-    };
-    // A node without a description has not registered yet, so its feature level is unknown.
-    match unsupporting_manager(nodes.iter().filter(|node| node.description.is_some()), level) {
-        None => Ok(()),
-        Some(manager) => Err(Error::Failed(format!(
-            "manager {} does not support the routes, update steps, autoscaling or rebalancing of \
-             this request: upgrade all managers first",
-            manager.hostname()
-        ))),
-    }
 }

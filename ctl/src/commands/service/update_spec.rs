@@ -7,7 +7,7 @@ use proto::control::plan_service_request::Change;
 use proto::control::{GetServiceRequest, PlanServiceRequest, UpdateServiceRequest};
 use types::{ChangePlan, Service, ServiceSpec};
 
-use super::{local_ports, settings};
+use super::local_ports;
 use crate::commands::registry::ImageFlags;
 use crate::commands::route;
 
@@ -78,8 +78,6 @@ async fn build_request(
     let rollback_to = match update {
         SpecUpdate::Change(change) => {
             change(&mut spec)?;
-            settings::check_settings_supported(connection, std::slice::from_ref(&spec), None)
-                .await?;
             None
         }
         SpecUpdate::Previous => None,

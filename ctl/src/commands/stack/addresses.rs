@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use ctl_client::flags::node;
 use ctl_client::output;
 use proto::control::ListTasksRequest;
 use types::network::{Protocol, PublishMode, PublishedPort};
@@ -13,36 +12,24 @@ use types::node::{NodeState, is_public};
 use types::route::RouteList;
 use types::{Node, Service, Task, TaskState};
 
-use super::read_ahead::Unchanged;
 use crate::commands::route;
 
 /// Maximum number of addresses of one service. A range can have thousands of ports.
 const SHOWN_MAX: usize = 8;
 
-/// Prints one line for each address. Only makes the requests that these services need.
+/// Prints one line for each address. A failure to list the routes or the nodes only counts if these
+/// services need them.
 pub(super) async fn print(
     connection: &Connection,
     services: &[Service],
-    known: Option<&Unchanged>,
+    routes: Result<RouteList, Error>,
+    nodes: Result<Vec<Node>, Error>,
 ) -> Result<(), Error> {
-    let routes = async {
-        let has_routes = services.iter().any(|service| service.spec.has_routes());
-        match known {
-            _ if !has_routes => Ok(RouteList::default()),
-            Some(known) => Ok(known.routes.clone()),
-            None => route::list(connection).await,
-        }
-    };
-    let nodes = async {
-        let has_ports = services.iter().any(|service| !service.spec.endpoint.ports.is_empty());
-        match known {
-            _ if !has_ports => Ok(vec![]),
-            Some(known) => Ok(known.nodes.clone()),
-            None => node::nodes(connection).await,
-        }
-    };
-    let (routes, nodes, tasks) =
-        tokio::try_join!(routes, nodes, tasks_with_host_ports(connection, services))?;
+    let has_routes = services.iter().any(|service| service.spec.has_routes());
+    let has_ports = services.iter().any(|service| !service.spec.endpoint.ports.is_empty());
+    let routes = if has_routes { routes? } else { RouteList::default() };
+    let nodes = if has_ports { nodes? } else { vec![] };
+    let tasks = tasks_with_host_ports(connection, services).await?;
     route::warn_of_proxies(&routes);
     let addresses = by_service(services, routes.settings.ports(), &nodes, &tasks);
     let width = addresses.keys().map(|name| name.len()).max().unwrap_or(0);

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
-use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
@@ -14,15 +13,16 @@ use types::ChangePlan;
 use types::deployment::data::DataProgress;
 use types::stack::Rules;
 
+use super::checkout::FileSource;
 use super::data::DataReturn;
-use super::deployment::{Deployment, Question};
+use super::deployment::{Deployment, Ending, Question};
+use super::draft::Source;
+use super::ending::{Achieved, Waiting, print_result};
 use super::files::StackName;
-use super::progress::WaitFlags;
-use super::read_ahead::Unchanged;
+use super::report;
 use super::request::DeployFlags;
-use super::saving::{self, SaveData};
-use super::stored::{Choice, RulesName, Stored};
-use super::{addresses, failure, plan, report};
+use super::saving::SaveData;
+use super::stored::{Choice, RulesName};
 use crate::commands::service::Operation;
 
 /// Deploy the application of a Compose file, and wait until it runs
@@ -62,41 +62,17 @@ pub(crate) struct DeployApplication {
 
 impl DeployApplication {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let ending =
+            if self.plan.plan { Ending::Plan(&self.plan) } else { Ending::Result(&self.waiting) };
+        let deployment = Deployment {
+            question: if self.yes { Question::Never } else { Question::AboutRisks },
+            saving: self.save_data.unwrap_or(SaveData::Usual),
+            objections: self.objections,
+            ending,
+        };
         let choice = Choice::new(self.rules, Rules::Compose);
-        let mut deployment = Deployment::read(host, &self.deploy, choice).await?;
-        deployment.saving.scope = self.save_data.unwrap_or(SaveData::Usual);
-        if let Some(node) = &self.node {
-            deployment.select_node(node.clone())?;
-        }
-        let name = deployment.project.name.clone();
-        if self.rules.is_none() && deployment.rules == Rules::Docker {
-            output::note(format!(
-                "Stack {name} keeps Docker's rules: `--rules compose` converts it."
-            ));
-        }
-        if !deployment.leftovers().is_empty() && !deployment.is_mistaken {
-            let warning = format!(
-                "warning: stack {name} keeps services that the files lack or do not enable ({}): \
-                 --prune removes them",
-                failure::list(&deployment.leftovers())
-            );
-            if deployment.notes.add(&warning) {
-                output::note(warning);
-            }
-        }
-        if self.plan.plan {
-            return Box::pin(plan::print(deployment, &self.plan)).await;
-        }
-        let question = if self.yes { Question::Never } else { Question::AboutRisks };
-        let changes = Box::pin(deployment.apply(question)).await?;
-        self.objections.apply(&deployment.connection, changes.services()).await?;
-        let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
-        if let Err(error) = deployment.wait(flags, &changes).await {
-            return Err(saving::with_way_back(error, &deployment.connection, &name).await);
-        }
-        let result = report::has_changes(&changes).then_some("deployed");
-        let known = deployment.unchanged.fresh();
-        print_result(&deployment.connection, &name, result, &deployment.leftovers(), known).await
+        let files = FileSource { host, flags: &self.deploy, choice, node: self.node };
+        deployment.run(Source::Files(files)).await
     }
 }
 
@@ -140,11 +116,6 @@ impl RollBackApplication {
         let connection = host.connect().await?;
         if self.data {
             return Box::pin(self.run_with_data(&connection, &name)).await;
-        }
-        if Stored::read(&connection, &name).await?.has_old_manager {
-            let problem = "the manager is too old for this command: run `swarmctl upgrade`, or use \
-                           `swarmctl stack rollback`";
-            return Err(Error::Failed(problem.to_owned()));
         }
         let request = RollbackStackRequest {
             name: name.clone(),
@@ -198,50 +169,6 @@ impl RollBackApplication {
     ) -> Result<(), Error> {
         let Some(flags) = self.waiting.flags(name) else { return Ok(()) };
         Box::pin(flags.wait(connection, name, changes, Operation::Rollback)).await?;
-        print_result(connection, name, Some("rolled back"), &BTreeSet::new(), None).await
+        print_result(connection, name, Some(Achieved::Rollback), &BTreeSet::new()).await
     }
-}
-
-#[derive(Args, Debug)]
-pub(super) struct Waiting {
-    /// Return as soon as the swarm has stored the change
-    #[arg(short, long, overrides_with = "wait")]
-    detach: bool,
-    /// Wait until the application runs, which is the default
-    #[arg(long, overrides_with = "detach", default_value = "true")]
-    wait: bool,
-    #[command(flatten)]
-    timeout: WaitTimeout,
-    /// Suppress progress output
-    #[arg(short, long)]
-    quiet: bool,
-}
-
-impl Waiting {
-    /// The flags for the wait. If the user wants none, prints how to follow the stack instead.
-    pub(super) fn flags(&self, stack: &str) -> Option<WaitFlags> {
-        if self.detach || !self.wait {
-            output::note(format!("Use `swarmctl stack ps {stack}` to check progress."));
-            return None;
-        }
-        Some(WaitFlags::waiting(self.timeout, self.quiet))
-    }
-}
-
-/// Prints what the stack now is, such as `deployed`, and the addresses of all but the leftovers.
-pub(super) async fn print_result(
-    connection: &Connection,
-    name: &str,
-    result: Option<&str>,
-    leftovers: &BTreeSet<&str>,
-    known: Option<&Unchanged>,
-) -> Result<(), Error> {
-    let mut services = Unchanged::services_or_read(known, connection, name).await?;
-    if services.iter().any(|service| service.open_trial().is_some()) {
-        output::line(format!("Stack {name} waits for `swarmctl stack promote {name}`."))?;
-    } else if let Some(result) = result {
-        output::line(format!("Stack {name} is {result}."))?;
-    }
-    services.retain(|service| !leftovers.contains(service.spec.name.as_str()));
-    addresses::print(connection, &services, known).await
 }

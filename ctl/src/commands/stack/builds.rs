@@ -6,7 +6,7 @@ use std::sync::Arc;
 use compose::{Project, Service};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use ctl_local::build::deployment::{Builds, Goal, Image};
+use ctl_local::build::deployment::{Builds, Cache, Goal, Image, Novelty};
 use types::deployer::PENDING_BUILD_LABEL;
 use types::stack::STACK_IMAGE_LABEL;
 use types::stack::builds::BuildRecord;
@@ -18,17 +18,19 @@ use super::request::DeployFlags;
 /// An image that a plan has not built.
 pub(super) struct Unbuilt {
     pub(super) image: String,
-    /// Whether the build is known to have other inputs than that of the present image.
-    pub(super) has_new_inputs: bool,
+    pub(super) novelty: Novelty,
 }
 
-#[derive(Default)]
 pub(super) struct StackBuilds {
     /// See [`Builds::written_images`].
     written_images: BTreeMap<String, String>,
     reusable: Vec<BuildRecord>,
     /// The services that the stack has now.
     deployed: Vec<ServiceSpec>,
+}
+
+#[derive(Default)]
+pub(super) struct Images {
     /// The records for the request.
     pub(super) records: Vec<BuildRecord>,
     /// By the name of each service that gets such an image.
@@ -50,26 +52,22 @@ impl StackBuilds {
         });
         let services = project.services.iter();
         let written = services.map(|service| (service.name.clone(), service.image().to_owned()));
-        Self {
-            written_images: written.collect(),
-            reusable,
-            deployed: deployed.to_vec(),
-            ..Self::default()
-        }
+        Self { written_images: written.collect(), reusable, deployed: deployed.to_vec() }
     }
 
     /// Keeps or builds each image, and pins it in `spec`, which has the order of `project`.
+    #[boxed::local_future]
     pub(super) async fn run(
-        &mut self,
+        &self,
         connection: &Connection,
         project: &Project,
         flags: &DeployFlags,
         goal: Goal,
         spec: &mut StackSpec,
         notes: &mut Notes,
-    ) -> Result<(), Error> {
+    ) -> Result<Images, Error> {
         if flags.no_build {
-            return Ok(());
+            return Ok(Images::default());
         }
         let builds = Builds {
             // Other nodes get the images from whichever node has built them.
@@ -77,10 +75,11 @@ impl StackBuilds {
             project,
             written_images: &self.written_images,
             reusable: &self.reusable,
-            no_cache: flags.no_cache,
+            cache: if flags.no_cache { Cache::Ignored } else { Cache::Used },
         };
         let mut is_new = |service: &Service| notes.add(&format!("no sources of {}", service.name));
         let images = builds.run(goal, &mut is_new).await?;
+        let mut unbuilt = BTreeMap::new();
         for (service, spec) in project.services.iter().zip(&mut spec.services) {
             // A job such as a migration often names a built image, and has no build of its own.
             let mut builders = project.services.iter().filter(|other| match service.build {
@@ -91,21 +90,21 @@ impl StackBuilds {
                 None => {}
                 Some(Image::Kept(record)) => self.keep(spec, record),
                 Some(Image::Built { digest, .. }) => flags.pin_image(spec, digest),
-                Some(&Image::Pending { has_new_inputs }) => {
+                Some(&Image::Pending(novelty)) => {
                     // The new digest is not known yet, so a label makes the managers plan new tasks.
                     let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
                     labels.insert(PENDING_BUILD_LABEL.to_owned(), String::new());
                     let image = service.image().to_owned();
-                    self.unbuilt.insert(spec.name.clone(), Unbuilt { image, has_new_inputs });
+                    unbuilt.insert(spec.name.clone(), Unbuilt { image, novelty });
                 }
             }
         }
-        self.records.extend(images.into_values().filter_map(|image| match image {
+        let records = images.into_values().filter_map(|image| match image {
             Image::Kept(record) => Some(record),
             Image::Built { record, .. } => record,
-            Image::Pending { .. } => None,
-        }));
-        Ok(())
+            Image::Pending(_) => None,
+        });
+        Ok(Images { records: records.collect(), unbuilt })
     }
 
     /// Operators and deployers name built images differently. The name of the record and the label

@@ -1,17 +1,19 @@
 //! The Git commit of a project, for the history.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::Stdio;
 
+use tokio::process::Command;
 use types::deployment::Commit;
 
-/// `None` outside of a checkout, before its first commit, or without Git. Blocks.
-pub(super) fn of(directory: &Path) -> Option<Commit> {
+/// `None` outside of a checkout, before its first commit, or without Git.
+pub(super) async fn of(directory: &Path) -> Option<Commit> {
     let mut git = Command::new("git");
     // A deployment only reads the checkout, so Git must neither write its index nor start a daemon.
     git.args(["--no-optional-locks", "-c", "core.fsmonitor=false"]).current_dir(directory);
     git.args(["status", "--porcelain=v2", "--branch", "--untracked-files=normal"]);
-    let output = git.output().ok().filter(|output| output.status.success())?;
+    let output =
+        git.stdin(Stdio::null()).output().await.ok().filter(|output| output.status.success())?;
     from_status(&String::from_utf8_lossy(&output.stdout))
 }
 

@@ -97,9 +97,7 @@ impl<'c> DataReturn<'c> {
         for Choice { label, fate, .. } in &self.choices {
             output::line(format!("  {label:width$}  {}", describe(fate)))?;
         }
-        for warning in &self.rollback.plan.warnings {
-            output::note(format!("warning: {warning}"));
-        }
+        output::warnings(&self.rollback.plan.warnings_and_risks());
         Ok(())
     }
 

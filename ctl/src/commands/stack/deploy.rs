@@ -3,13 +3,16 @@
 use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
+use ctl_client::objections::StopAnyway;
 use types::stack::Rules;
 
-use super::deployment::{Deployment, Question};
+use super::checkout::FileSource;
+use super::deployment::{Deployment, Ending, Question};
+use super::draft::Source;
 use super::progress::WaitFlags;
 use super::request::DeployFlags;
+use super::saving::SaveData;
 use super::stored::Choice;
-use crate::commands::route;
 
 /// Deploy a new stack or update an existing stack
 #[derive(Args, Debug)]
@@ -34,11 +37,14 @@ pub(crate) struct Deploy {
 
 impl Deploy {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let deployment = Deployment {
+            question: if self.yes { Question::Never } else { Question::AboutFiles },
+            saving: SaveData::None,
+            objections: StopAnyway::default(),
+            ending: Ending::Docker(self.wait),
+        };
         let choice = Choice::StoredOr(Rules::Docker);
-        let mut deployment = Deployment::read(host, &self.deploy, choice).await?;
-        let question = if self.yes { Question::Never } else { Question::AboutFiles };
-        let changes = Box::pin(deployment.apply(question)).await?;
-        route::print_states(&deployment.connection, &deployment.spec.services).await;
-        deployment.wait(self.wait, &changes).await
+        let files = FileSource { host, flags: &self.deploy, choice, node: None };
+        deployment.run(Source::Files(files)).await
     }
 }

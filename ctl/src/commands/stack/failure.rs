@@ -12,7 +12,7 @@ use types::deployment::Outcome;
 use types::update::UpdateState;
 use types::{ChangePlan, Service};
 
-use super::{all_services, is_service};
+use super::all_services;
 use crate::commands::service::Operation;
 
 const NAMES_MAX: usize = 5;
@@ -50,7 +50,7 @@ impl Failure {
             let changed = plan
                 .objects
                 .iter()
-                .filter(|object| is_service(object) && object.effect != ObjectEffect::Keep);
+                .filter(|object| object.is_service() && object.effect != ObjectEffect::Keep);
             let names = changed.map(|object| object.name.as_str()).collect();
             let remedy = remedy(connection, stack).await;
             let services = Vec::from_iter(views.iter().map(|view| &view.service));

@@ -75,7 +75,7 @@ impl Files {
         };
         // Compose's rules can derive another name, as from an override file. The `stack` commands
         // still find the stack that `swarmctl deploy` has created in this directory.
-        if self.choice == Choice::StoredOr(Rules::Docker)
+        if self.choice.is_of_stack_command()
             && stored.rules != Some(Rules::Docker)
             && let Some(other_name) = self.name(Rules::Compose)
             && name.as_ref() != Some(&other_name)

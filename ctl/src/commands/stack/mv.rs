@@ -9,8 +9,7 @@ use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
-use proto::control::{MoveStackRequest, MoveStackResponse, MovedPath};
-use types::access::ClientRole;
+use proto::control::{MoveStackRequest, MovedPath};
 use types::change_plan::{ObjectEffect, ObjectPlan};
 use types::stack::home::FoundPaths;
 use types::{ChangePlan, Node};
@@ -18,7 +17,7 @@ use types::{ChangePlan, Node};
 use super::all_services;
 use super::files::StackName;
 use super::progress::WaitFlags;
-use super::survey::{Answer, find_paths};
+use super::survey::find_paths;
 use crate::commands::service::Operation;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,15 +51,11 @@ pub(crate) struct Move {
 
 impl Move {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        // The managers deny an unknown request in the same way as a forbidden one.
-        if let Some(role @ (ClientRole::Deployer | ClientRole::Reader)) = host.role()? {
-            return Err(Error::Failed(format!("a {role} cannot move a stack: ask an operator")));
-        }
         let name = self.stack.clone().resolve(host).await?;
         let connection = host.connect().await?;
         let request =
             MoveStackRequest { name: name.clone(), to: self.to.clone(), from: String::new() };
-        let mut plan = remaining(&connection, &request).await?;
+        let mut plan = connection.control().move_stack(request.clone()).await?;
         let nodes = node::nodes(&connection).await?;
         let target = nodes.iter().find(|node| node.id.as_str() == plan.to);
         let target =
@@ -81,11 +76,12 @@ impl Move {
             } else {
                 break;
             }
-            plan = remaining(&connection, &request).await?;
+            plan = connection.control().move_stack(request.clone()).await?;
         }
         Box::pin(self.wait(&connection, &name)).await?;
         // A task without data takes another node if it cannot run on the target.
-        if let Some(other) = remaining(&connection, &request).await?.sources.first() {
+        if let Some(other) = connection.control().move_stack(request.clone()).await?.sources.first()
+        {
             return Err(Error::Failed(format!(
                 "a part of stack {name} is still on node {}: see `swarmctl stack ps {name}`",
                 hostname(&nodes, other)
@@ -120,19 +116,14 @@ impl Move {
         }
         let name = target.hostname();
         let asked = BTreeSet::from_iter(paths.iter().map(|moved| moved.path.clone()));
-        let on_target = match find_paths(connection, target, &asked).await {
-            Answer::Found(found) => Ok(found),
-            Answer::TooOld => Err("run `swarmctl upgrade`".to_owned()),
-            Answer::Failed(problem) => Err(problem),
-        };
-        let on_target = on_target.map_err(|problem| {
+        let on_target = find_paths(connection, target, &asked).await.map_err(|problem| {
             Error::Failed(format!("cannot ask node {name} for paths: {problem}"))
         })?;
         let mut on_sources = BTreeMap::new();
         for node in
             nodes.iter().filter(|node| paths.iter().any(|moved| moved.node == node.id.as_str()))
         {
-            if let Answer::Found(found) = find_paths(connection, node, &asked).await {
+            if let Ok(found) = find_paths(connection, node, &asked).await {
                 on_sources.insert(node.id.as_str(), found);
             }
         }
@@ -174,19 +165,6 @@ impl Move {
         }
         Err(Error::Failed("canceled: nothing was moved".to_owned()))
     }
-}
-
-async fn remaining(
-    connection: &Connection,
-    request: &MoveStackRequest,
-) -> Result<MoveStackResponse, Error> {
-    connection.control().move_stack(request.clone()).await.map_err(|status| {
-        if proto::legacy::is_unknown_to_manager(&status) {
-            let problem = "the manager is too old for this command: run `swarmctl upgrade`";
-            return Error::Failed(problem.to_owned());
-        }
-        status.into()
-    })
 }
 
 fn hostname(nodes: &[Node], id: &str) -> String {

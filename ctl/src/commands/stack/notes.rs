@@ -45,7 +45,7 @@ impl Notes {
         !self.earlier.warnings.contains(&number)
     }
 
-    /// False for a new stack, and after a deployment of an older release.
+    /// False for a new stack, and for one that was stored without notes.
     pub(super) fn has_earlier(&self) -> bool {
         self.earlier.directory.is_some()
     }

@@ -9,26 +9,21 @@ use ctl_client::error::Error;
 use ctl_client::objections::StopAnyway;
 use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::format::{Column, Format, Row, is_default_table, print_rows, row, shown};
-use ctl_client::output::{self, natural};
+use ctl_client::output::natural;
 use futures::StreamExt as _;
 use proto::control::outdated_image::Latest;
-use proto::control::{
-    AcceptedRisks, DeployStackRequest, ListOutdatedImagesRequest, ListServicesRequest,
-    ObjectProblem,
-};
+use proto::control::{ListOutdatedImagesRequest, ListServicesRequest};
 use seal::CREDENTIALS_CONTEXT;
-use types::access::ClientRole;
+use types::ServiceSpec;
 use types::missing::{Missing, NameKind};
 use types::stack::STACK_LABEL;
-use types::{ChangePlan, ServiceSpec, StackSpec};
 
-use super::application::{Waiting, print_result};
-use super::deployment::confirm;
-use super::report;
+use super::deployment::{Deployment, Ending, Question};
+use super::draft::{Source, StoredStack};
+use super::ending::Waiting;
 use super::request::registry_credentials;
-use super::saving::{self, SaveData, Saving, Tense};
+use super::saving::SaveData;
 use crate::commands::secret::{seal_key, seal_with};
-use crate::commands::service::Operation;
 
 const COLUMNS: [Column; 5] = [
     shown("Stack", "STACK"),
@@ -83,12 +78,6 @@ fn require_update(arg: Arg) -> Arg {
     }
 }
 
-/// A stack with the user's logins for its registries, sealed for the connected manager.
-struct Stack {
-    name: String,
-    credentials: BTreeMap<String, Vec<u8>>,
-}
-
 impl Outdated {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         if self.update && !self.plan && self.format.is_some() {
@@ -97,11 +86,18 @@ impl Outdated {
         let connection = host.connect().await?;
         let stacks = Box::pin(self.select_stacks(&connection)).await?;
         if !self.update {
-            return Box::pin(list(&connection, stacks, self.format.as_ref(), host.role()?)).await;
+            return Box::pin(list(&connection, stacks, self.format.as_ref())).await;
         }
+        let plan = PlanFlags { plan: self.plan, format: self.format, show_values: false };
+        let deployment = Deployment {
+            question: if self.yes { Question::Never } else { Question::AboutRisks },
+            saving: self.save_data.unwrap_or(SaveData::Usual),
+            objections: self.objections,
+            ending: if self.plan { Ending::Plan(&plan) } else { Ending::Result(&self.waiting) },
+        };
         let mut has_failed = false;
         for stack in stacks {
-            match Box::pin(self.update_stack(&connection, stack)).await {
+            match deployment.run(Source::NewImages(&connection, stack)).await {
                 Ok(()) => {}
                 Err(error @ (Error::Interrupted(_) | Error::Output(_))) => return Err(error),
                 Err(error) if error.has_code(tonic::Code::PermissionDenied) => return Err(error),
@@ -116,7 +112,7 @@ impl Outdated {
     }
 
     /// Fails if one of the named stacks does not exist.
-    async fn select_stacks(&self, connection: &Connection) -> Result<Vec<Stack>, Error> {
+    async fn select_stacks(&self, connection: &Connection) -> Result<Vec<StoredStack>, Error> {
         let list = connection.control().list_services(ListServicesRequest::default()).await?;
         let mut services: BTreeMap<String, Vec<ServiceSpec>> = BTreeMap::new();
         for view in list.into_views()? {
@@ -141,107 +137,19 @@ impl Outdated {
             for json in sealed.values_mut() {
                 *json = seal_with(seal_key(connection).await?, CREDENTIALS_CONTEXT, json.clone())?;
             }
-            stacks.push(Stack { name, credentials: sealed });
+            stacks.push(StoredStack { name, credentials: sealed });
         }
         Ok(stacks)
     }
-
-    async fn update_stack(&self, connection: &Connection, stack: Stack) -> Result<(), Error> {
-        let Stack { name, credentials } = stack;
-        let request = DeployStackRequest {
-            spec: Some((&StackSpec { name: name.clone(), ..StackSpec::default() }).into()),
-            updates_images: true,
-            credentials,
-            ..DeployStackRequest::default()
-        };
-        let dry_run = DeployStackRequest { dry_run: true, ..request.clone() };
-        let plan = deploy(connection, &name, dry_run).await?;
-        let scope = self.save_data.unwrap_or(SaveData::Usual);
-        let saving = Saving { scope, has_old_manager: false };
-        if self.plan {
-            if self.format.is_none() {
-                let saved = Box::pin(saving.preview(connection, &name, &plan.saving)).await;
-                saved.line(Tense::Planned).map(output::line).transpose()?;
-            }
-            let format = self.format.clone();
-            return PlanFlags { plan: true, format, show_values: false }.print(&plan);
-        }
-        let changes = if report::has_changes(&plan) {
-            Box::pin(self.save_and_store(connection, &name, request, &plan, saving)).await?
-        } else {
-            plan
-        };
-        report::print_changes(connection, &name, &changes).await?;
-        self.objections.apply(connection, changes.services()).await?;
-        let Some(flags) = self.waiting.flags(&name) else { return Ok(()) };
-        if let Err(error) =
-            Box::pin(flags.wait(connection, &name, &changes, Operation::Update)).await
-        {
-            return Err(saving::with_way_back(error, connection, &name).await);
-        }
-        let result = report::has_changes(&changes).then_some("deployed");
-        print_result(connection, &name, result, &BTreeSet::new(), None).await
-    }
-
-    async fn save_and_store(
-        &self,
-        connection: &Connection,
-        name: &str,
-        mut request: DeployStackRequest,
-        plan: &ChangePlan,
-        saving: Saving,
-    ) -> Result<ChangePlan, Error> {
-        output::warnings(&plan.warnings);
-        if !self.yes {
-            if !plan.risks.is_empty() {
-                confirm().await?;
-            }
-            let risks = plan.risks.iter().map(Into::into).collect();
-            request.accepted_risks = Some(AcceptedRisks { risks });
-        }
-        if saving.is_planned() && !plan.saving.data.is_empty() {
-            Box::pin(saving.save(connection, name, &plan.saving)).await?;
-        }
-        request.kept_images.clone_from(&plan.saving.kept_images);
-        let mut changes = deploy(connection, name, request).await?;
-        changes.warnings.retain(|warning| !plan.warnings.contains(warning));
-        Ok(changes)
-    }
-}
-
-async fn deploy(
-    connection: &Connection,
-    stack: &str,
-    request: DeployStackRequest,
-) -> Result<ChangePlan, Error> {
-    let response = connection.control().deploy_stack(request).await?;
-    if !response.problems.is_empty() {
-        let to_error = |found: &ObjectProblem| {
-            Error::Failed(format!("{} {}: {}", found.kind, found.name, found.problem))
-        };
-        let result = Error::Advice(format!("Stack {stack} was not updated."));
-        return Err(Error::Several(
-            response.problems.iter().map(to_error).chain([result]).collect(),
-        ));
-    }
-    let plan = response.into_plan()?;
-    if plan.objects.is_empty() { Err(old_manager()) } else { Ok(plan) }
-}
-
-fn old_manager() -> Error {
-    Error::Failed("the manager is too old for this command: run `swarmctl upgrade`".to_owned())
 }
 
 /// Prints the images that have moved, and then fails if the state of any other is unknown.
 async fn list(
     connection: &Connection,
-    stacks: Vec<Stack>,
+    stacks: Vec<StoredStack>,
     format: Option<&Format>,
-    role: Option<ClientRole>,
 ) -> Result<(), Error> {
-    // An earlier manager refuses an unknown call in the same way as a call that the role lacks.
-    let is_reader = role == Some(ClientRole::Reader);
-    let requests = stacks.into_iter().map(|Stack { name, credentials }| async move {
+    let requests = stacks.into_iter().map(|StoredStack { name, credentials }| async move {
         let request = ListOutdatedImagesRequest { stack: name.clone(), credentials };
         (name, connection.control().list_outdated_images(request).await)
     });
@@ -255,9 +163,6 @@ async fn list(
     for (stack, answer) in answers.collect::<Vec<_>>().await {
         let images = match answer {
             Ok(response) => response.images,
-            Err(status) if proto::legacy::is_unknown_to_manager(&status) && !is_reader => {
-                return Err(old_manager());
-            }
             Err(status) if status.code() == tonic::Code::PermissionDenied => {
                 return Err(status.into());
             }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
+use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::format::{Format, json, print_objects};
-use ctl_local::build::deployment::Goal;
+use ctl_local::build::deployment::Novelty;
 use report::changes::IMAGE_FIELD;
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
@@ -16,10 +17,11 @@ use types::deployer::PENDING_BUILD_LABEL as BUILD_LABEL;
 use types::stack::Rules;
 
 use super::builds::Unbuilt;
-use super::deployment::Deployment;
-use super::is_service;
+use super::checkout::FileSource;
+use super::deployment::{Deployment, Ending, Question};
+use super::draft::{self, Draft, Source};
 use super::request::DeployFlags;
-use super::saving::Tense;
+use super::saving::{SaveData, Tense};
 use super::stored::Choice;
 
 const FILES_SHOWN_MAX: usize = 50;
@@ -42,21 +44,34 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let choice = Choice::StoredOr(Rules::Docker);
-        let deployment = Deployment::read(host, &self.deploy, choice).await?;
         let flags = PlanFlags { plan: true, format: self.format, show_values: self.show_values };
-        Box::pin(print(deployment, &flags)).await
+        let deployment = Deployment {
+            question: Question::Never,
+            saving: SaveData::None,
+            objections: StopAnyway::default(),
+            ending: Ending::Plan(&flags),
+        };
+        let choice = Choice::StoredOr(Rules::Docker);
+        let files = FileSource { host, flags: &self.deploy, choice, node: None };
+        deployment.run(Source::Files(files)).await
     }
 }
 
-/// Prints what a deployment would change. Builds and sends nothing.
-pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> Result<(), Error> {
-    deployment.select_images(Goal::Plan).await?;
-    let (mut plan, transfer) = Box::pin(deployment.preview()).await?;
-    show_builds(&mut plan, &deployment.builds.unbuilt);
+/// Prints what a deployment would change.
+#[boxed::local_future]
+pub(super) async fn print(
+    draft: &Draft,
+    planned: draft::Plan,
+    saving: SaveData,
+    flags: &PlanFlags,
+) -> Result<(), Error> {
+    let draft::Plan { changes: mut plan, transfer } = planned;
+    plan.warnings.extend(transfer.risks().iter().map(ToString::to_string));
+    if let Some(checkout) = &draft.checkout {
+        show_builds(&mut plan, &checkout.unbuilt);
+    }
     let files = transfer.changes();
-    let Deployment { saving, connection, project, .. } = &deployment;
-    let saved = Box::pin(saving.preview(connection, &project.name, &plan.saving)).await;
+    let saved = saving.preview(&draft.connection, &draft.stack, plan.saving.as_ref()).await;
     if flags.format.is_some() {
         let mut object = json(flags.visible(plan));
         object["Files"] = json(&files);
@@ -77,8 +92,8 @@ pub(super) async fn print(mut deployment: Deployment<'_>, flags: &PlanFlags) -> 
 
 /// Shows [`BUILD_LABEL`] as a change of the image. `images_to_build` is keyed by service name.
 fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, Unbuilt>) {
-    for object in plan.objects.iter_mut().filter(|object| is_service(object)) {
-        let Some(Unbuilt { image, has_new_inputs }) = images_to_build.get(&object.name) else {
+    for object in plan.objects.iter_mut().filter(|object| object.is_service()) {
+        let Some(Unbuilt { image, novelty }) = images_to_build.get(&object.name) else {
             continue;
         };
         // If the plan has no change of the image, the old one has the same name as the new one.
@@ -95,7 +110,7 @@ fn show_builds(plan: &mut ChangePlan, images_to_build: &BTreeMap<String, Unbuilt
             old,
             new: Some(format!("{image} (new build)")),
         });
-        if object.effect == ObjectEffect::Update && !has_new_inputs {
+        if object.effect == ObjectEffect::Update && *novelty == Novelty::Possible {
             plan.warnings.push(format!(
                 "the plan assumes that the build changes the image of service {}",
                 object.name

@@ -17,8 +17,6 @@ use proto::control::GetNodeRequest;
 use proto::daemon::{FindDockerProjectRequest, FindDockerProjectResponse};
 use proto::local::{Container, ListRequest, State};
 use tokio::time::timeout;
-use tonic::Code;
-use types::feature_level::{STACK_NODE_LEVEL, supports};
 use types::local::PROJECT_LABEL;
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
@@ -26,7 +24,6 @@ use types::{Node, NodeId, ServiceSpec};
 
 use self::docker::{Machine, Mounts};
 use super::failure::list;
-use super::off_thread;
 use crate::commands::service::local_ports::{self, fixed_ports};
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,6 +48,7 @@ pub(super) struct Predecessors {
 impl Predecessors {
     /// Asks the nodes. Prints which of the added ports are taken, the commands that get the data of
     /// dockerd, and which nodes cannot tell.
+    #[boxed::local_future]
     pub(super) async fn find(
         host: &Host,
         connection: &Connection,
@@ -118,7 +116,8 @@ impl Predecessors {
         let others = nodes.iter().filter(|other| other.id != node.id);
         let volumes = others.flat_map(|other| &other.description).flat_map(|other| &other.volumes);
         let elsewhere = volumes.map(|volume| volume.name.clone()).collect();
-        let handover = off_thread(move || mounts.handover(&machine, &answer, &elsewhere)).await?;
+        let handover =
+            background::blocking(move || mounts.handover(&machine, &answer, &elsewhere)).await;
         handover.lines.iter().for_each(output::note);
         self.docker_nodes.push(node.id);
         self.has_commands |= !handover.lines.is_empty();
@@ -133,21 +132,16 @@ impl Predecessors {
     }
 }
 
-/// `None` if dockerd has nothing of the project, there is no question, or the node is too old.
+/// `None` if dockerd has nothing of the project, or there is no question.
 async fn in_docker(
     connection: &Connection,
     node: &Node,
     question: Option<FindDockerProjectRequest>,
 ) -> Result<Option<FindDockerProjectResponse>, Error> {
-    let Some(request) = question.filter(|_| supports(node, STACK_NODE_LEVEL)) else {
-        return Ok(None);
-    };
-    match connection.on_node(node.id.as_str()).volumes()?.find_docker_project(request).await {
-        Ok(found) => Ok((found != FindDockerProjectResponse::default()).then_some(found)),
-        // A manager of version 0.4 does not forward this method.
-        Err(status) if status.code() == Code::Unimplemented => Ok(None),
-        Err(status) => Err(status.into()),
-    }
+    let Some(request) = question else { return Ok(None) };
+    let found =
+        connection.on_node(node.id.as_str()).volumes()?.find_docker_project(request).await?;
+    Ok((found != FindDockerProjectResponse::default()).then_some(found))
 }
 
 async fn machine(
@@ -169,12 +163,7 @@ async fn machine(
 
 async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Container>, Error> {
     let request = ListRequest { all: true, ..ListRequest::default() };
-    match connection.on_node(node.id.as_str()).local_containers()?.list(request).await {
-        Ok(listed) => Ok(listed.containers),
-        // A daemon without this method has no local containers.
-        Err(status) if status.code() == Code::Unimplemented => Ok(vec![]),
-        Err(status) => Err(status.into()),
-    }
+    Ok(connection.on_node(node.id.as_str()).local_containers()?.list(request).await?.containers)
 }
 
 fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Risk> {

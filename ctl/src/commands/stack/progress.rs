@@ -9,15 +9,15 @@ use clap::Args;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
+use proto::convert::ServiceView;
 use types::change_plan::ObjectEffect;
 use types::deployment::Stage;
 use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::{ChangePlan, Service};
 
 use self::board::{Board, SERVICES_SHOWN_MAX};
+use super::all_services;
 use super::failure::{Failure, with_present_state};
-use super::is_service;
-use super::read_ahead::{ReadAhead, Unchanged};
 use super::rm::DetachFlags;
 use crate::commands::service::progress::Watch;
 use crate::commands::service::wait::{failure, warn_of_silent_nodes};
@@ -50,21 +50,8 @@ impl WaitFlags {
         plan: &ChangePlan,
         operation: Operation,
     ) -> Result<(), Error> {
-        self.wait_knowing(connection, stack, plan, operation, &ReadAhead::NONE).await
-    }
-
-    /// Like [`Self::wait`], without the requests that `known` answers.
-    pub(super) async fn wait_knowing(
-        self,
-        connection: &Connection,
-        stack: &str,
-        plan: &ChangePlan,
-        operation: Operation,
-        known: &ReadAhead<Unchanged>,
-    ) -> Result<(), Error> {
         let unfinished = RefCell::default();
-        let convergence =
-            self.watch_services(connection, stack, plan, operation, known, &unfinished);
+        let convergence = self.watch_services(connection, stack, plan, operation, &unfinished);
         let result = self.unless_detached(convergence, &format!("stack ps {stack}")).await;
         let Err(error @ (Error::Failed(_) | Error::Several(_))) = result else { return result };
         let unfinished = unfinished.into_inner();
@@ -100,15 +87,14 @@ impl WaitFlags {
         stack: &str,
         plan: &ChangePlan,
         operation: Operation,
-        known: &ReadAhead<Unchanged>,
         unfinished: &RefCell<Vec<Service>>,
     ) -> Result<(), Error> {
-        let services_of_plan = plan.objects.iter().filter(|object| is_service(object));
+        let services_of_plan = plan.objects.iter().filter(|object| object.is_service());
         let effects: BTreeMap<&str, ObjectEffect> =
             services_of_plan.map(|object| (object.name.as_str(), object.effect)).collect();
         let mut pending = vec![];
         let mut images = vec![];
-        for service in Unchanged::services_or_read(known.fresh(), connection, stack).await? {
+        for ServiceView { service, .. } in all_services(connection, stack).await? {
             images.extend(service.spec.task.image_without_registry().cloned());
             // A job with a schedule starts at its next time, and a skipped migration not at all.
             if service.spec.schedule.is_some() || service.stage() == Stage::Skipped {
@@ -129,9 +115,6 @@ impl WaitFlags {
         let following = Box::pin(self.follow(connection, &pending, operation, unfinished));
         if let Err(failure) = following.await {
             return Err(Box::pin(failure.with_remedy(connection, stack, plan, operation)).await);
-        }
-        if let Some(known) = known.fresh() {
-            images.retain(|image| image_copies::awaits_second_copy(image, &known.nodes));
         }
         // Images that no registry has must also reach a second node. The future is large.
         Box::pin(image_copies::wait(connection, images, self.quiet)).await

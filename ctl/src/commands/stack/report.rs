@@ -8,7 +8,7 @@ use ctl_client::output::{self, change_plan};
 use types::ChangePlan;
 use types::change_plan::{ObjectEffect, ObjectPlan};
 
-use super::{all_services, is_service};
+use super::all_services;
 
 /// Prints the warnings of an applied plan, and one line for each changed object, as Docker does,
 /// with its changes below. Without any, prints that the stack is up to date.
@@ -20,11 +20,9 @@ pub(super) async fn print_changes(
     if let Some(target) = &plan.target {
         output::line(target)?;
     }
-    for warning in &plan.warnings {
-        output::note(format!("warning: {warning}"));
-    }
+    output::warnings(&plan.warnings_and_risks());
     let is_updated_service =
-        |object: &ObjectPlan| object.effect == ObjectEffect::Update && is_service(object);
+        |object: &ObjectPlan| object.effect == ObjectEffect::Update && object.is_service();
     // Only the line of an updated service has an ID, which the plan does not contain.
     let mut ids = BTreeMap::new();
     if plan.objects.iter().any(is_updated_service) {
@@ -38,7 +36,7 @@ pub(super) async fn print_changes(
         let subject = format!("{} {}", object.kind, object.name);
         match (object.effect, ids.get(&object.name)) {
             (ObjectEffect::Create, _) => output::line(format!("Creating {subject}"))?,
-            (ObjectEffect::Update, Some(id)) if is_service(object) => {
+            (ObjectEffect::Update, Some(id)) if object.is_service() => {
                 output::line(format!("Updating {subject} (id: {id})"))?;
             }
             (ObjectEffect::Update, _) => output::line(format!("Updating {subject}"))?,

@@ -20,10 +20,9 @@ use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::files::{FileFlags, Files};
-use super::read_ahead::ForRequest;
 use super::stored::Choice;
+use super::transfer::IfChanged;
 use crate::commands::secret::{seal_key, seal_with};
-use crate::commands::service::settings::check_settings_supported;
 
 /// Maximum size of a request that managers accept, in bytes.
 const REQUEST_BYTES_MAX: usize = 3 << 20;
@@ -52,7 +51,7 @@ pub(super) struct DeployFlags {
     pub(super) no_cache: bool,
     /// Replace mounted files that have changed both here and on their node
     #[arg(long)]
-    pub(super) overwrite_files: bool,
+    overwrite_files: bool,
 }
 
 // The variants have `//` comments, because clap would show doc comments in the help.
@@ -84,13 +83,16 @@ impl DeployFlags {
         });
     }
 
-    /// The request for the objects of a stack, with secrets and registry credentials sealed:
-    /// encrypted with the public key of the connected manager.
+    pub(super) fn if_changed(&self) -> IfChanged {
+        if self.overwrite_files { IfChanged::Overwrite } else { IfChanged::Refuse }
+    }
+
+    /// The request with these options, to which [`set_spec`] adds the spec. Its registry credentials
+    /// and the secrets in `spec` are sealed: encrypted with the public key of the connected manager.
     pub(super) async fn request(
         &self,
         connection: &Connection,
-        mut spec: StackSpec,
-        known: Option<&ForRequest>,
+        spec: &mut StackSpec,
     ) -> Result<DeployStackRequest, Error> {
         // Unreadable credentials are an error if the nodes need them, and otherwise a warning.
         let credentials = registry_credentials(&spec.services, |registry| {
@@ -102,10 +104,7 @@ impl DeployFlags {
         })?;
         let mut sealed_credentials = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
-            let key = match known {
-                Some(known) => known.seal_key,
-                None => seal_key(connection).await?,
-            };
+            let key = seal_key(connection).await?;
             for secret in &mut spec.secrets {
                 if let Some(data) = secret.data.take() {
                     let sealed = seal_with(key, &secret.spec.name, data.bytes().to_vec())?;
@@ -121,18 +120,13 @@ impl DeployFlags {
             ResolveImage::Changed => ResolveImages::Changed,
             ResolveImage::Never => ResolveImages::Never,
         };
-        let nodes = known.map(|known| known.nodes.as_slice());
-        check_settings_supported(connection, &spec.services, nodes).await?;
-        let request = DeployStackRequest {
-            spec: Some((&spec).into()),
+        Ok(DeployStackRequest {
             prune: self.prune,
             resolve_images: resolve_images.into(),
             credentials: sealed_credentials,
             store_credentials: self.with_registry_auth,
             ..DeployStackRequest::default()
-        };
-        check_size(&request)?;
-        Ok(request)
+        })
     }
 
     /// Pins the image of a service to the digest that was just built, so that the managers do not
@@ -164,7 +158,9 @@ pub(super) fn registry_credentials(
     Ok(found)
 }
 
-fn check_size(request: &DeployStackRequest) -> Result<(), Error> {
+/// Fails if the request becomes too large for the managers.
+pub(super) fn set_spec(request: &mut DeployStackRequest, spec: &StackSpec) -> Result<(), Error> {
+    request.spec = Some(spec.into());
     let size = request.encoded_len();
     if size <= REQUEST_BYTES_MAX {
         return Ok(());

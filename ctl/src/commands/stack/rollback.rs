@@ -4,12 +4,10 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use proto::control::RollbackStackRequest;
-use proto::control::list_deployments_request::Of as HistoryOf;
 
 use super::files::StackName;
 use super::progress::WaitFlags;
 use super::report;
-use crate::commands::history::deployments;
 use crate::commands::service::Operation;
 
 /// Return a stack to the latest earlier deployment that worked
@@ -33,10 +31,6 @@ impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
-        if self.to.is_some() {
-            // An older daemon has no history and would ignore `--to`, so this request fails first.
-            deployments(&connection, HistoryOf::Stack(name.clone())).await?;
-        }
         let request = RollbackStackRequest {
             name: name.clone(),
             to: self.to,

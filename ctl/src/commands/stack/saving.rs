@@ -9,9 +9,8 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use futures::StreamExt as _;
 use proto::daemon::{SaveResult, SaveVolumesRequest, SaveVolumesResponse};
-use types::container_spec::MountKind;
+use types::NodeId;
 use types::stack::saving::{SavePlan, Storage, WrittenData};
-use types::{NodeId, ServiceSpec};
 
 const CONCURRENT_NODES_MAX: usize = 16;
 /// A node gives up after 30 s, and then still makes a trial of its pause, and the pause.
@@ -29,42 +28,18 @@ pub(super) enum SaveData {
     None,
 }
 
-/// How a deployment saves its data.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Saving {
-    pub(super) scope: SaveData,
-    /// Whether the manager is too old to tell what to save.
-    pub(super) has_old_manager: bool,
-}
-
-impl Saving {
-    pub(super) fn is_planned(self) -> bool {
-        self.scope != SaveData::None && !self.has_old_manager
-    }
-
-    /// The line for a stack with volumes that an old manager leaves unsaved. Fails with `all`.
-    pub(super) fn check_manager(self, deployed: &[ServiceSpec]) -> Result<Option<String>, Error> {
-        let mut mounts = deployed.iter().flat_map(|spec| &spec.task.container.mounts);
-        let has_data = mounts.any(|mount| mount.kind == MountKind::Volume && !mount.read_only);
-        let reason = "the manager is too old: run `swarmctl upgrade`";
-        match self.scope {
-            _ if !self.has_old_manager || !has_data => Ok(None),
-            SaveData::Usual => Ok(Some(format!("Not saved: the volumes ({reason})."))),
-            SaveData::All => Err(Error::Failed(format!("cannot save the data, because {reason}"))),
-            SaveData::None => Ok(None),
-        }
-    }
-
-    /// Saves the data, and prints the result.
+impl SaveData {
+    /// Saves the data of a plan, and prints the result.
+    #[boxed::local_future]
     pub(super) async fn save(
         self,
         connection: &Connection,
         stack: &str,
-        plan: &SavePlan,
+        plan: Option<&SavePlan>,
     ) -> Result<(), Error> {
         let report = self.request_all(connection, stack, plan, Tense::Done).await;
         report.line(Tense::Done).map(output::line).transpose()?;
-        if self.scope == SaveData::All && report.volumes.iter().any(is_omitted) {
+        if self == Self::All && report.has_failure {
             return Err(Error::Failed(
                 "nothing was deployed, because a volume was not saved: repair the cause, or \
                  deploy without --save-data all"
@@ -79,11 +54,8 @@ impl Saving {
         self,
         connection: &Connection,
         stack: &str,
-        plan: &SavePlan,
+        plan: Option<&SavePlan>,
     ) -> Report {
-        if !self.is_planned() {
-            return Report::default();
-        }
         self.request_all(connection, stack, plan, Tense::Planned).await
     }
 
@@ -91,78 +63,64 @@ impl Saving {
         self,
         connection: &Connection,
         stack: &str,
-        plan: &SavePlan,
+        plan: Option<&SavePlan>,
         tense: Tense,
     ) -> Report {
         let mut report = Report::default();
+        let Some(plan) = plan.filter(|_| self != Self::None) else { return report };
         let mut by_node: BTreeMap<(&str, NodeId), Vec<String>> = BTreeMap::new();
-        for WrittenData { name, storage, hostname } in &plan.data {
+        for WrittenData { name, storage } in &plan.data {
             match storage {
-                Storage::Node(id) => by_node.entry((hostname, *id)).or_default().push(name.clone()),
-                Storage::Missing => report.volumes.push(omitted(name, "not found on its node")),
-                Storage::Shared => report.elsewhere.push(omitted(name, "on other storage")),
-                Storage::Bind => report.elsewhere.push(omitted(name, "bind mount")),
-                Storage::Member => report.elsewhere.push(omitted(name, "a set is not paused")),
+                Storage::Node { id, hostname } => {
+                    by_node.entry((hostname, *id)).or_default().push(name.clone());
+                }
+                Storage::Missing => report.fail(name, "not found on its node"),
+                Storage::Shared => report.volumes.omit(name, "on other storage"),
+                Storage::Bind => report.volumes.omit(name, "bind mount"),
+                Storage::Member => report.volumes.omit(name, "a set is not paused"),
             }
         }
-        let requests = by_node.into_iter().map(|((hostname, id), names)| {
+        let requests = by_node.iter().map(|(&(hostname, id), names)| {
             let request = SaveVolumesRequest {
                 stack: stack.to_owned(),
-                names,
-                is_unlimited: self.scope == SaveData::All,
+                names: names.clone(),
+                is_unlimited: self == Self::All,
                 dry_run: tense == Tense::Planned,
                 saved: Some((&plan.saved).into()),
             };
-            Box::pin(
-                async move { (hostname, request_node(connection, id, hostname, request).await) },
-            )
+            Box::pin(request_node(connection, id, hostname, request))
         });
         let responses = futures::stream::iter(requests).buffered(CONCURRENT_NODES_MAX);
-        for (hostname, mut response) in responses.collect::<Vec<_>>().await {
-            for volume in &mut response.volumes {
-                if plan.data.iter().filter(|data| data.name == volume.name).count() > 1 {
-                    volume.name = format!("{} on {hostname}", volume.name);
-                }
+        let responses: Vec<_> = responses.collect().await;
+        for (((hostname, _), names), response) in by_node.iter().zip(responses) {
+            let label = |name: &str| {
+                let has_twin = plan.data.iter().filter(|data| data.name == name).count() > 1;
+                if has_twin { format!("{name} on {hostname}") } else { name.to_owned() }
+            };
+            match response {
+                Ok(response) => report.add(response, label),
+                Err(reason) => names.iter().for_each(|name| report.fail(&label(name), &reason)),
             }
-            report.volumes.extend(response.volumes);
-            report.backups.extend(response.backups);
-            report.pause = report.pause.max(Duration::from_nanos(response.pause_nanos));
         }
         report
     }
 }
 
-/// If the request fails, the response omits all of its volumes.
+/// The error is the reason why no volume of the node was saved.
 async fn request_node(
     connection: &Connection,
     id: NodeId,
     hostname: &str,
     request: SaveVolumesRequest,
-) -> SaveVolumesResponse {
-    let names = request.names.clone();
+) -> Result<SaveVolumesResponse, String> {
     let limit = if request.is_unlimited { Duration::MAX } else { RESPONSE_TIMEOUT };
-    let call = async { Ok(connection.on_node(id.as_str()).volumes()?.save(request).await?) };
-    let reason = match tokio::time::timeout(limit, call).await {
-        Ok(Ok(response)) => return response,
-        Ok(Err(Error::Refused(status)))
-            if proto::legacy::is_unknown_to_node(&status)
-                || proto::legacy::is_unknown_to_manager(&status) =>
-        {
-            format!("node {hostname} is too old: run `swarmctl upgrade`")
-        }
-        Ok(Err(error)) if !error.has_code(tonic::Code::Unavailable) => error.to_string(),
-        Ok(Err(_)) | Err(_) => format!("node {hostname} does not respond"),
-    };
-    let volumes = names.iter().map(|name| omitted(name, &reason)).collect();
-    SaveVolumesResponse { volumes, ..SaveVolumesResponse::default() }
-}
-
-fn omitted(name: &str, reason: &str) -> SaveResult {
-    SaveResult { name: name.to_owned(), size_bytes: 0, omission: Some(reason.to_owned()) }
-}
-
-fn is_omitted(result: &SaveResult) -> bool {
-    result.omission.is_some()
+    let call =
+        async { Ok::<_, Error>(connection.on_node(id.as_str()).volumes()?.save(request).await?) };
+    match tokio::time::timeout(limit, call).await {
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(error)) if !error.has_code(tonic::Code::Unavailable) => Err(error.to_string()),
+        Ok(Err(_)) | Err(_) => Err(format!("node {hostname} does not respond")),
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -174,18 +132,73 @@ pub(super) enum Tense {
 /// The results of all nodes.
 #[derive(Default)]
 pub(super) struct Report {
-    volumes: Vec<SaveResult>,
-    /// The data that no trash can take.
-    elsewhere: Vec<SaveResult>,
-    backups: Vec<SaveResult>,
-    /// The longest pause of a node.
-    pause: Duration,
+    volumes: Names,
+    backups: Names,
+    saved_bytes: u64,
+    /// The longest pause, if a node has paused its tasks.
+    pause: Option<Duration>,
+    /// Whether a volume is omitted although it is of a kind that the trash can take.
+    has_failure: bool,
+}
+
+/// The names of volumes or slots, by their results.
+#[derive(Default)]
+struct Names {
+    done: Vec<String>,
+    /// By the reason.
+    omitted: BTreeMap<String, Vec<String>>,
+}
+
+impl Names {
+    fn omit(&mut self, name: &str, reason: &str) {
+        self.omitted.entry(reason.to_owned()).or_default().push(name.to_owned());
+    }
+
+    /// Lists those that are done, as in `a, b (3 MiB)`.
+    fn done_text(&self, details: &[String]) -> Option<String> {
+        let names = joined(&self.done, ", ")?;
+        Some(match joined(details, ", ") {
+            Some(details) => format!("{names} ({details})"),
+            None => names,
+        })
+    }
+
+    /// Lists the names with each reason, as in `a, b (bind mount); c (over 2 GiB)`.
+    fn omitted_text(&self) -> Option<String> {
+        let groups =
+            self.omitted.iter().map(|(reason, names)| format!("{} ({reason})", names.join(", ")));
+        joined(&Vec::from_iter(groups), "; ")
+    }
 }
 
 impl Report {
+    fn fail(&mut self, volume: &str, reason: &str) {
+        self.volumes.omit(volume, reason);
+        self.has_failure = true;
+    }
+
+    /// `label` gives the name under which a volume is shown.
+    fn add(&mut self, response: SaveVolumesResponse, label: impl Fn(&str) -> String) {
+        for SaveResult { name, size_bytes, omission } in response.volumes {
+            self.saved_bytes += size_bytes;
+            match omission {
+                Some(reason) => self.fail(&label(&name), &reason),
+                None => self.volumes.done.push(label(&name)),
+            }
+        }
+        for SaveResult { name, omission, .. } in response.backups {
+            match omission {
+                Some(reason) => self.backups.omit(&name, &reason),
+                None => self.backups.done.push(name),
+            }
+        }
+        let pause = (response.pause_nanos > 0).then(|| Duration::from_nanos(response.pause_nanos));
+        self.pause = self.pause.max(pause);
+    }
+
     /// The names of the saved volumes.
-    pub(super) fn saved(&self) -> Vec<&str> {
-        successes(&self.volumes)
+    pub(super) fn saved(&self) -> &[String] {
+        &self.volumes.done
     }
 
     /// `None` if the stack has no data.
@@ -196,43 +209,25 @@ impl Report {
             }
             Tense::Done => ["Saved", "Not saved:", "Backing up", "Not backed up:"],
         };
-        let mut names = self.saved().join(", ");
-        let mut slots = successes(&self.backups).join(", ");
-        let pause = (!self.pause.is_zero())
-            .then(|| format!("paused for {:.1} s", self.pause.as_secs_f64().max(0.1)));
-        let size = size(self.volumes.iter().map(|volume| volume.size_bytes).sum());
-        match pause {
-            Some(pause) if !names.is_empty() => names = format!("{names} ({size}, {pause})"),
-            Some(pause) if !slots.is_empty() => slots = format!("{slots} ({pause})"),
-            None if !names.is_empty() => names = format!("{names} ({size})"),
-            Some(_) | None => {}
-        }
-        let sentences = [
-            (saved, names),
-            (unsaved, omissions(self.volumes.iter().chain(&self.elsewhere))),
-            (started, slots),
-            (unstarted, omissions(&self.backups)),
+        let pause =
+            self.pause.map(|pause| format!("paused for {:.1} s", pause.as_secs_f64().max(0.1)));
+        let of_volumes = Vec::from_iter([size(self.saved_bytes)].into_iter().chain(pause.clone()));
+        // The line names the pause only once.
+        let of_backups = pause.filter(|_| self.saved().is_empty());
+        let parts = [
+            (saved, self.volumes.done_text(&of_volumes)),
+            (unsaved, self.volumes.omitted_text()),
+            (started, self.backups.done_text(of_backups.as_slice())),
+            (unstarted, self.backups.omitted_text()),
         ];
-        let filled = sentences.into_iter().filter(|(_, list)| !list.is_empty());
-        filled.map(|(start, list)| format!("{start} {list}.")).reduce(|all, next| all + " " + &next)
+        let sentences =
+            parts.into_iter().filter_map(|(start, list)| Some(format!("{start} {}.", list?)));
+        joined(&Vec::from_iter(sentences), " ")
     }
 }
 
-fn successes(results: &[SaveResult]) -> Vec<&str> {
-    let names = results.iter().filter(|result| !is_omitted(result));
-    names.map(|result| result.name.as_str()).collect()
-}
-
-/// Lists the names with each reason, as in `a, b (bind mount); c (over 2 GiB)`.
-fn omissions<'a>(results: impl IntoIterator<Item = &'a SaveResult>) -> String {
-    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for result in results {
-        if let Some(reason) = &result.omission {
-            by_reason.entry(reason).or_default().push(&result.name);
-        }
-    }
-    let groups = by_reason.iter().map(|(reason, names)| format!("{} ({reason})", names.join(", ")));
-    Vec::from_iter(groups).join("; ")
+fn joined(texts: &[String], separator: &str) -> Option<String> {
+    (!texts.is_empty()).then(|| texts.join(separator))
 }
 
 /// Rounds up, so that little data does not seem to be none.
@@ -258,27 +253,34 @@ pub(super) async fn with_way_back(error: Error, connection: &Connection, stack: 
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use types::container_spec::Mount;
-
     use super::*;
 
     fn saved(name: &str, mib: u64) -> SaveResult {
         SaveResult { name: name.to_owned(), size_bytes: mib << 20, omission: None }
     }
 
+    fn omitted(name: &str, reason: &str) -> SaveResult {
+        SaveResult { omission: Some(reason.to_owned()), ..saved(name, 0) }
+    }
+
+    fn report(volumes: Vec<SaveResult>, backups: Vec<SaveResult>, pause_ms: u64) -> Report {
+        let response = SaveVolumesResponse { volumes, backups, pause_nanos: pause_ms * 1_000_000 };
+        let mut report = Report::default();
+        report.add(response, str::to_owned);
+        report
+    }
+
     #[test]
     fn line_names_what_was_saved_and_what_was_not() {
-        let full = Report {
-            volumes: vec![saved("db", 780), omitted("photos", "over 2 GiB"), saved("queue", 7)],
-            elsewhere: vec![omitted("/a", "bind mount"), omitted("/b", "bind mount")],
-            backups: vec![saved("db.1", 0), omitted("web.1", "its backups make no copy")],
-            pause: Duration::from_millis(470),
-        };
-        let idle = Report { volumes: vec![saved("db", 1)], ..Report::default() };
-        let large =
-            Report { backups: vec![saved("db.1", 0)], pause: full.pause, ..Report::default() };
+        let mut full = report(
+            vec![saved("db", 780), omitted("photos", "over 2 GiB"), saved("queue", 7)],
+            vec![saved("db.1", 0), omitted("web.1", "its backups make no copy")],
+            470,
+        );
+        full.volumes.omit("/a", "bind mount");
+        full.volumes.omit("/b", "bind mount");
+        let idle = report(vec![saved("db", 1)], vec![], 0);
+        let large = report(vec![], vec![saved("db.1", 0)], 470);
         for (report, tense, expected) in [
             (&large, Tense::Done, "Backing up db.1 (paused for 0.5 s)."),
             (&Report::default(), Tense::Done, ""),
@@ -293,23 +295,6 @@ mod tests {
             ),
         ] {
             assert_eq!(report.line(tense).unwrap_or_default(), expected);
-        }
-    }
-
-    #[test]
-    fn old_manager_only_matters_for_a_stack_with_written_volumes() {
-        for (scope, read_only, has_line) in [
-            (SaveData::Usual, false, Some(true)),
-            (SaveData::Usual, true, Some(false)),
-            (SaveData::None, false, Some(false)),
-            (SaveData::All, false, None),
-            (SaveData::All, true, Some(false)),
-        ] {
-            let mut spec = ServiceSpec::default();
-            Arc::make_mut(&mut spec.task).container.mounts =
-                vec![Mount { kind: MountKind::Volume, read_only, ..Mount::default() }];
-            let result = Saving { scope, has_old_manager: true }.check_manager(&[spec]);
-            assert_eq!(result.ok().map(|line| line.is_some()), has_line, "{scope:?} {read_only}");
         }
     }
 }

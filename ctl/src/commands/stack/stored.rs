@@ -1,7 +1,7 @@
 //! The stored state of a stack, which decides how its files are read.
 
 use clap::ValueEnum;
-use compose::{Deployed, Project};
+use compose::Deployed;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use proto::control::GetStackRulesRequest;
@@ -41,6 +41,11 @@ impl Choice {
         flag.map_or(Self::StoredOr(default), |name| Self::Explicit(name.into()))
     }
 
+    /// Whether a `stack` command has made this choice. These commands follow those of Docker.
+    pub(super) fn is_of_stack_command(self) -> bool {
+        self == Self::StoredOr(Rules::Docker)
+    }
+
     pub(super) fn rules(self, stored: Option<Rules>) -> Rules {
         match self {
             Self::StoredOr(default) => stored.unwrap_or(default),
@@ -49,34 +54,16 @@ impl Choice {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Stored {
     /// `None` for a new stack.
     pub(super) rules: Option<Rules>,
     pub(super) deployed: Deployed,
     pub(super) reusable_builds: Vec<BuildRecord>,
     pub(super) notes: FileNotes,
-    /// Whether the manager predates Compose's rules, and would drop them from a request.
-    pub(super) has_old_manager: bool,
-    /// False if the manager would drop fixed addresses from a request.
-    pub(super) knows_fixed_addresses: bool,
-    /// Whether the manager tells which data a deployment saves.
-    pub(super) plans_saving: bool,
-    /// Whether the manager selects the node of a stack.
-    pub(super) selects_node: bool,
 }
 
 impl Stored {
-    /// Fails if the manager does not know these rules.
-    pub(super) fn check_rules(&self, rules: Rules) -> Result<(), Error> {
-        if rules == Rules::Compose && self.has_old_manager {
-            let problem = "the manager is too old for Compose's rules: run `swarmctl upgrade`, or \
-                           use `swarmctl stack deploy`";
-            return Err(Error::Failed(problem.to_owned()));
-        }
-        Ok(())
-    }
-
     pub(super) async fn read(connection: &Connection, stack: &str) -> Result<Self, Error> {
         let control = connection.control();
         let request = GetStackRulesRequest { name: stack.to_owned() };
@@ -88,48 +75,18 @@ impl Stored {
             has_failed |= view.service.rollout().outcome == Outcome::Failed;
             stored.deployed.services.push(view.service.spec);
         }
-        match answer {
-            Ok(response) => {
-                stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
-                stored.knows_fixed_addresses = response.knows_fixed_addresses;
-                stored.plans_saving = response.plans_saving;
-                stored.selects_node = response.selects_node;
-                stored.deployed.volumes.extend(response.directory_volumes);
-                let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
-                stored.reusable_builds = builds.collect::<Result<_, _>>()?;
-                stored.notes = response.notes.unwrap_or_default().try_into()?;
-                // An earlier warning may explain the failure.
-                if has_failed {
-                    stored.notes.warnings.clear();
-                }
-            }
-            Err(status) if proto::legacy::is_unknown_to_manager(&status) => {
-                stored.rules = (!stored.deployed.services.is_empty()).then_some(Rules::Docker);
-                stored.has_old_manager = true;
-            }
-            Err(status) => return Err(status.into()),
+        let response = answer?;
+        stored.rules = response.rules.map(|number| decode(stack, number)).transpose()?;
+        stored.deployed.volumes.extend(response.directory_volumes);
+        let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
+        stored.reusable_builds = builds.collect::<Result<_, _>>()?;
+        stored.notes = response.notes.unwrap_or_default().try_into()?;
+        // An earlier warning may explain the failure.
+        if has_failed {
+            stored.notes.warnings.clear();
         }
         Ok(stored)
     }
-}
-
-/// Fails if a service has a fixed address or a sidecar, which a manager of an earlier release would ignore.
-pub(super) fn check_network_settings(project: &Project, manager_knows: bool) -> Result<(), Error> {
-    if manager_knows {
-        return Ok(());
-    }
-    for service in project.stack().services {
-        let setting = match service.task.sidecar() {
-            Some(_) => "sidecar",
-            None if service.task.has_fixed_address() => "fixed address",
-            None => continue,
-        };
-        return Err(Error::Failed(format!(
-            "the manager is too old for the {setting} of service {}: run `swarmctl upgrade`",
-            service.name
-        )));
-    }
-    Ok(())
 }
 
 fn decode(stack: &str, number: i32) -> Result<Rules, Error> {

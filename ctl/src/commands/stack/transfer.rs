@@ -66,9 +66,47 @@ struct KeptPaths {
 impl KeptPaths {
     /// `mounted` has the paths of one volume, with the outermost one first.
     fn of(mounted: &[&MountedPath]) -> Option<Self> {
-        let count = if mounted.first()?.subpath.is_empty() { 1 } else { mounted.len() };
+        let count = if mounted.first()?.inner_path.is_none() { 1 } else { mounted.len() };
         let names = mounted.iter().take(count).map(|mounted| mounted.path.to_string());
         Some(Self { paths: enumeration(names)?, hostname: None })
+    }
+}
+
+/// Harm that sending the files can do.
+pub(super) enum FileRisk {
+    /// A file is private, or outside of the project. The text is that of [`Verdict::Ask`].
+    Leak(String),
+    /// A missing path becomes a directory where a service has a file now.
+    ReplacedFile {
+        path: String,
+    },
+    /// Containers have written to these files too.
+    Overwritten {
+        paths: String,
+    },
+    Large {
+        bytes: u64,
+        largest_paths: String,
+    },
+}
+
+impl fmt::Display for FileRisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Leak(text) => f.write_str(text),
+            Self::ReplacedFile { path } => f.write_str(&Missing::ReplacesFile.describe(path)),
+            Self::Overwritten { paths } => write!(
+                f,
+                "--overwrite-files destroys what containers have written to {paths}: if that is \
+                 data, move its directory out of the project, and the node keeps its own"
+            ),
+            Self::Large { bytes, largest_paths } => write!(
+                f,
+                "the files to send have {}, which is more than {} MiB; most are in {largest_paths}",
+                human::size(*bytes),
+                UNASKED_BYTES_MAX >> 20
+            ),
+        }
     }
 }
 
@@ -114,14 +152,14 @@ impl Transfer {
         let mut missing = vec![];
         for (name, mut paths) in by_volume {
             // A directory must come first, even if it is written as `..` and its child as `./a`.
-            paths.sort_by_key(|mounted| mounted.subpath.len());
+            paths.sort_by_key(|mounted| mounted.subpath().len());
             places.extend(KeptPaths::of(&paths).map(|place| (name.to_owned(), place)));
             let mut volume = VolumeFiles::new(name, private.clone());
             for mounted in paths {
                 volume.add(mounted, &directory, &mut tasks).await?;
                 // `add` fails for a path that it cannot read, so an unlisted one does not exist. A
                 // missing path inside a sent directory is among the changes of that directory.
-                if !volume.is_listed(&mounted.subpath) {
+                if !volume.is_listed(mounted.subpath()) {
                     let effects =
                         mounted.services.iter().map(String::as_str).filter_map(|service| {
                             Missing::of(
@@ -278,7 +316,7 @@ impl Transfer {
         });
         let missing = [Missing::Stays, Missing::Empty]
             .into_iter()
-            .flat_map(|effect| self.missing_with(effect));
+            .flat_map(|effect| self.missing_with(effect).map(move |path| effect.describe(&path)));
         let all = [filled, special, kept].into_iter().flatten().chain(missing);
         let mut warnings = Vec::from_iter(all.filter(|warning| notes.add(warning)));
         for FileVerdict { verdict, is_changed } in self.verdicts() {
@@ -293,23 +331,20 @@ impl Transfer {
 
     fn missing_with(&self, effect: Missing) -> impl Iterator<Item = String> {
         let paths = self.missing.iter().filter(move |(_, other)| *other == effect);
-        paths.map(move |(path, _)| effect.describe(path))
+        paths.map(|(path, _)| path.clone())
     }
 
     /// The risks that the user has to confirm, also in a first deployment.
-    pub(super) fn risks(&self) -> Vec<String> {
+    pub(super) fn risks(&self) -> Vec<FileRisk> {
         let questions = self.verdicts().filter_map(|file| match file.verdict {
-            Verdict::Ask(risk) => Some(risk),
+            Verdict::Ask(text) => Some(FileRisk::Leak(text)),
             Verdict::Send | Verdict::Warn(_) | Verdict::Omit(_) => None,
         });
-        let mut risks: Vec<String> = questions.collect();
-        risks.extend(self.missing_with(Missing::ReplacesFile));
-        risks.extend(self.paths_with(Change::Conflict).map(|paths| {
-            format!(
-                "--overwrite-files destroys what containers have written to {paths}: if that is \
-                 data, move its directory out of the project, and the node keeps its own"
-            )
-        }));
+        let replaced =
+            self.missing_with(Missing::ReplacesFile).map(|path| FileRisk::ReplacedFile { path });
+        let overwritten =
+            self.paths_with(Change::Conflict).map(|paths| FileRisk::Overwritten { paths });
+        let mut risks = Vec::from_iter(questions.chain(replaced).chain(overwritten));
         let bytes_of = |volume: &VolumeFiles| {
             let is_expected = self.of_docker.contains(&volume.name);
             if is_expected { 0 } else { volume.source.offer.attached_bytes() }
@@ -317,18 +352,15 @@ impl Transfer {
         let bytes: u64 = self.volumes.iter().map(bytes_of).sum();
         if bytes > UNASKED_BYTES_MAX
             && let Some(largest) = self.volumes.iter().max_by_key(|volume| bytes_of(volume))
-            && let Some(paths) = enumeration(largest.roots())
+            && let Some(largest_paths) = enumeration(largest.roots())
         {
-            risks.push(format!(
-                "the files to send have {}, which is more than {} MiB; most are in {paths}",
-                human::size(bytes),
-                UNASKED_BYTES_MAX >> 20
-            ));
+            risks.push(FileRisk::Large { bytes, largest_paths });
         }
         risks
     }
 
     /// Stages the files on their nodes. Containers only see them after the deployment.
+    #[boxed::local_future]
     pub(super) async fn send(&self, connection: &Connection) -> Result<(), Error> {
         let progress = Progress::default();
         for volume in &self.volumes {

@@ -45,7 +45,7 @@ impl Advertise {
     }
 }
 
-/// The addresses of a node. A daemon of an earlier release has only one.
+/// The addresses of a node. Its list is empty until it has started.
 pub(super) fn listed(status: &GetStatusResponse) -> Vec<String> {
     if status.listed_addrs.is_empty() {
         return vec![status.advertise_addr.clone()];
@@ -59,10 +59,6 @@ pub(super) async fn replace(
     status: &GetStatusResponse,
     request: AdvertiseRequest,
 ) -> Result<Vec<String>, Error> {
-    if status.listed_addrs.is_empty() && status.error.is_empty() {
-        let problem = "the daemon has an earlier version with only one address: upgrade it";
-        return Err(Error::Failed(problem.to_owned()));
-    }
     let response = connection.daemon()?.advertise(request).await?;
     for addr in &response.foreign_addrs {
         output::note(format_args!(
@@ -79,8 +75,8 @@ pub(super) async fn replace(
             }
             Err(Error::Failed(
                 "the manager uses the new addresses, but the swarm has not stored them: let the \
-                 other managers reach the first one, and upgrade them if they are older; if it is \
-                 wrong, repeat the command with the right one"
+                 other managers reach the first one; if it is wrong, repeat the command with the \
+                 right one"
                     .to_owned(),
             ))
         })

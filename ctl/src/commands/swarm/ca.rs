@@ -292,7 +292,8 @@ async fn get_cluster(connection: &Connection) -> Result<ClusterView, Error> {
 /// The content of a file, or an empty text, which means "not set" in the request.
 fn read_pem(path: Option<&Path>) -> Result<String, Error> {
     path.map_or(Ok(String::new()), |path| {
-        std::fs::read_to_string(path)
+        std::fs::File::open(path)
+            .and_then(types::text_file::read)
             .map_err(|source| Error::File { path: path.to_owned(), source })
     })
 }
@@ -313,9 +314,9 @@ pub(super) fn parse_external_ca(text: &str) -> Result<ExternalCa, String> {
         .map_err(|error| error.to_string())?;
     let url = options.remove("url").ok_or("the external-ca option needs a url= parameter")?;
     let ca_cert_pem = match options.remove("cacert") {
-        Some(path) => {
-            std::fs::read_to_string(&path).map_err(|error| format!("cacert {path}: {error}"))?
-        }
+        Some(path) => std::fs::File::open(&path)
+            .and_then(types::text_file::read)
+            .map_err(|error| format!("cacert {path}: {error}"))?,
         None => String::new(),
     };
     Ok(ExternalCa { protocol, url, options, ca_cert_pem })

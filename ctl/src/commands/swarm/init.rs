@@ -13,9 +13,7 @@ use ctl_client::flags::parse::network::subnet;
 use ctl_client::output;
 use ctl_fleet::release::ReleaseFlags;
 use ipnet::{IpNet, Ipv4Net};
-use proto::daemon::{
-    ForceNewClusterRequest, GetStatusRequest, InitRequest, InitResponse, LeaveRequest,
-};
+use proto::daemon::{ForceNewClusterRequest, InitRequest, InitResponse, LeaveRequest};
 use types::ClusterSpec;
 use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
@@ -144,13 +142,6 @@ fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
     Ok(external)
 }
 
-/// An older daemon would ignore some settings, and create a swarm without them.
-async fn check_supports(connection: &Connection, spec: &ClusterSpec) -> Result<(), Error> {
-    let level = connection.daemon()?.get_status(GetStatusRequest {}).await?.feature_level;
-    let Some(feature) = spec.network.beyond(level) else { return Ok(()) };
-    Err(Error::Failed(format!("the daemon has an earlier version without {feature}: upgrade it")))
-}
-
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         if let Some(machine) = &self.machine {
@@ -204,7 +195,6 @@ impl Init {
     async fn initialize(self, connection: &Connection) -> Result<InitResponse, Error> {
         let request = self.request();
         let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
-        check_supports(connection, &spec).await?;
         let mut response = connection.daemon()?.init(request).await?;
         if let Some(external) = spec.external_cas.first() {
             match super::ca::rotate_to_external(connection, external).await {
@@ -250,7 +240,7 @@ impl Init {
         }
         // Port 0 selects the default.
         set(&mut spec.network.data_path_port, self.data_path_port.filter(|port| *port != 0));
-        // The default is not stored, so that older nodes can still join.
+        // The default is not stored, whether the user names it or not.
         spec.network.wireguard_port =
             self.wireguard_port.filter(|port| *port != WIREGUARD_PORT_DEFAULT);
         spec.network.mesh = self.mesh;

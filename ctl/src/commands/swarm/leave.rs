@@ -26,7 +26,6 @@ impl Leave {
         // The node forgets the owners when it leaves. A damaged node must be able to leave too.
         let volumes = match connection.volumes()?.list(ListVolumesRequest::default()).await {
             Ok(response) => response.volumes,
-            Err(status) if status.code() == tonic::Code::Unimplemented => vec![],
             Err(status) => {
                 output::note(format_args!(
                     "warning: cannot check whether services have data on this node: {}",
@@ -61,11 +60,7 @@ impl Leave {
 
 /// Describes the data that the tasks of this node have in bind mounts and in volumes without a name.
 async fn other_data(connection: &Connection) -> Result<Vec<String>, Error> {
-    let containers = match connection.local_containers()?.list(ListRequest::default()).await {
-        Ok(listed) => listed.containers,
-        Err(status) if status.code() == tonic::Code::Unimplemented => vec![],
-        Err(status) => return Err(status.into()),
-    };
+    let containers = connection.local_containers()?.list(ListRequest::default()).await?.containers;
     let mut texts = vec![];
     for task in containers.iter().filter(|container| container.is_task) {
         let mounts = match described(&connection.container(&task.id)?).await {

@@ -8,15 +8,12 @@ use clap::Args;
 use ctl_client::error::Error;
 use ctl_client::flags::edit::set;
 use ipnet::IpNet;
-use types::Node;
-use types::feature_level::{LEGO_5_LEVEL, unsupporting_manager};
 use types::route::{DnsSettings, RouteSettings, host_and_path};
 
 /// Managers accept less than this of a root certificate, so they reject a truncated file.
 const ROOT_BYTES_MAX: u64 = 128 << 10;
-/// The official images of lego. Managers store the digest that the name has during the set-up.
+/// The official image of lego. Managers store the digest that the name has during the set-up.
 const LEGO_IMAGE: &str = "goacme/lego:v5";
-const LEGO_4_IMAGE: &str = "goacme/lego:v4";
 
 #[derive(Args, Debug, Default, PartialEq)]
 #[command(next_help_heading = "Routes")]
@@ -71,7 +68,10 @@ impl DnsFlags {
         if self.is_off() {
             *settings = Some(DnsSettings::default());
         } else if *self != Self::default() {
-            let dns = settings.get_or_insert_default();
+            let dns = settings.get_or_insert_with(|| DnsSettings {
+                image: LEGO_IMAGE.to_owned(),
+                ..DnsSettings::default()
+            });
             set(&mut dns.provider, self.provider.as_deref().map(str::to_ascii_lowercase));
             set(&mut dns.secret, self.secret.clone());
             set(&mut dns.image, self.image.clone());
@@ -85,11 +85,6 @@ impl DnsFlags {
 }
 
 impl RouteFlags {
-    /// Whether these flags set up DNS for the first time, and name no image.
-    pub(super) fn needs_default_image(&self, stored: Option<&DnsSettings>) -> bool {
-        self.sets_up_dns() && self.dns.image.is_none() && stored.is_none()
-    }
-
     /// Whether the manager orders a test certificate before it responds.
     pub(super) fn sets_up_dns(&self) -> bool {
         self.dns != DnsFlags::default() && !self.dns.is_off()
@@ -121,14 +116,6 @@ impl RouteFlags {
     }
 }
 
-/// Selects the newest version of lego that all managers can run.
-pub(super) fn set_default_image(settings: &mut Option<RouteSettings>, nodes: &[Node]) {
-    let is_supported = unsupporting_manager(nodes, LEGO_5_LEVEL).is_none();
-    if let Some(dns) = settings.as_mut().and_then(|routes| routes.acme_dns.as_mut()) {
-        (if is_supported { LEGO_IMAGE } else { LEGO_4_IMAGE }).clone_into(&mut dns.image);
-    }
-}
-
 /// Parses `--acme` into the URL of an ACME directory, which is empty if ACME is off.
 fn acme_directory(text: &str) -> Result<String, &'static str> {
     let url = match text {
@@ -143,7 +130,7 @@ fn acme_directory(text: &str) -> Result<String, &'static str> {
 
 /// Parses `--acme-root` into the content of the file.
 fn read_root(path: &str) -> io::Result<String> {
-    let text = io::read_to_string(File::open(path)?.take(ROOT_BYTES_MAX))?;
+    let text = types::text_file::read(File::open(path)?.take(ROOT_BYTES_MAX))?;
     if text.is_empty() { Err(io::Error::other("the file is empty")) } else { Ok(text) }
 }
 
@@ -178,26 +165,20 @@ fn parse_subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
         .map_err(|_| "it must be an address or a subnet, such as 10.0.0.0/24")
 }
 
-/// Checks the settings `new` that the manager returned after the update. Fails if they are missing,
-/// because the manager is too old for routes. Prints the terms of service if they have changed.
-pub(super) fn confirm_stored(
+/// Prints the terms of service if they have changed. The manager has returned the settings `new`.
+pub(super) fn print_terms(
     old: Option<&RouteSettings>,
-    new: Option<proto::objects::RouteSettings>,
+    new: &proto::objects::RouteSettings,
 ) -> Result<(), Error> {
-    let problem = "this manager does not support routes: upgrade all managers first";
-    let Some(new) = new else { return Err(Error::Failed(problem.to_owned())) };
-    let terms = new.acme_terms;
-    if !terms.is_empty() && old.is_none_or(|old| old.acme_terms != terms) {
+    let terms = &new.acme_terms;
+    if !terms.is_empty() && old.is_none_or(|old| old.acme_terms != *terms) {
         ctl_client::output::line(format!("Accepted the terms of service: {terms}"))?;
     }
     Ok(())
 }
 
 /// Reports the test order of `--acme-dns`, given the settings that the manager has returned.
-pub(super) fn confirm_dns(new: Option<&proto::objects::RouteSettings>) -> Result<(), Error> {
-    let problem = "this manager does not support --acme-dns: upgrade all managers first";
-    let dns = new.and_then(|settings| settings.acme_dns.as_ref());
-    let Some(dns) = dns else { return Err(Error::Failed(problem.to_owned())) };
+pub(super) fn print_test_order(dns: &proto::objects::DnsSettings) -> Result<(), Error> {
     if !dns.image.contains('@') {
         ctl_client::output::note(format!(
             "warning: {} is from no registry, so each manager needs its own copy",
@@ -209,8 +190,6 @@ pub(super) fn confirm_dns(new: Option<&proto::objects::RouteSettings>) -> Result
 
 #[cfg(test)]
 mod tests {
-    use types::NodeRole;
-
     use super::*;
 
     #[test]
@@ -224,7 +203,7 @@ mod tests {
         let provider =
             |name: &str| DnsFlags { provider: Some(name.to_owned()), ..DnsFlags::default() };
         let repeated = DnsSettings { is_proven: false, ..stored.clone() };
-        let first = DnsSettings { image: String::new(), ..repeated.clone() };
+        let first = DnsSettings { image: LEGO_IMAGE.to_owned(), ..repeated.clone() };
         for (flags, mut settings, expected) in [
             (DnsFlags::default(), None, None),
             (DnsFlags::default(), Some(stored.clone()), Some(stored.clone())),
@@ -234,39 +213,6 @@ mod tests {
         ] {
             flags.apply(&mut settings);
             assert_eq!(settings, expected, "{flags:?}");
-        }
-    }
-
-    #[test]
-    fn only_a_first_set_up_without_an_image_gets_the_default() {
-        let flags = |provider: &str, image: Option<&str>| RouteFlags {
-            dns: DnsFlags {
-                provider: Some(provider.to_owned()),
-                image: image.map(str::to_owned),
-                ..DnsFlags::default()
-            },
-            ..RouteFlags::default()
-        };
-        assert!(flags("desec", None).needs_default_image(None));
-        assert!(!flags("desec", None).needs_default_image(Some(&DnsSettings::default())));
-        assert!(!flags("desec", Some("own")).needs_default_image(None));
-        assert!(!flags("off", None).needs_default_image(None));
-    }
-
-    #[test]
-    fn default_is_lego_5_unless_a_manager_is_older() {
-        for (role, feature_level, expected) in [
-            (NodeRole::Manager, LEGO_5_LEVEL, "goacme/lego:v5"),
-            (NodeRole::Worker, LEGO_5_LEVEL - 1, "goacme/lego:v5"),
-            (NodeRole::Manager, LEGO_5_LEVEL - 1, "goacme/lego:v4"),
-        ] {
-            let mut node = types::testing::node(1);
-            node.spec.role = role;
-            node.description.get_or_insert_default().feature_level = feature_level;
-            let acme_dns = Some(DnsSettings::default());
-            let mut settings = Some(RouteSettings { acme_dns, ..RouteSettings::default() });
-            set_default_image(&mut settings, &[node]);
-            assert_eq!(settings.unwrap().acme_dns.unwrap().image, expected);
         }
     }
 }

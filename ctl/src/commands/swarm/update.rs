@@ -107,7 +107,7 @@ impl Update {
             output::note("ordering a test certificate through DNS, which can take minutes");
         }
         // The cluster object can change between the read and the write, because the leader also
-        // writes it, for example after an upgrade of all managers.
+        // writes it.
         retry_if_stale(async || self.update(&connection).await).await
     }
 
@@ -118,10 +118,6 @@ impl Update {
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
         let mut spec = self.applied_to(stored.clone());
-        if self.routes.needs_default_image(stored.acme_dns()) {
-            let nodes = ctl_client::flags::node::nodes(connection).await?;
-            super::routes::set_default_image(&mut spec.routes, &nodes);
-        }
         if !self.external_ca.is_empty() {
             spec.external_cas = with_root(self.external_ca.clone(), &cluster.root_cert_pem);
         }
@@ -133,7 +129,7 @@ impl Update {
                 version: cluster.meta.unwrap_or_default().version,
                 spec: Some((&spec).into()),
                 rotate_data_keys: self.rotate_data_keys,
-                // Otherwise, managers ignore the keys in the spec, which older clients would drop.
+                // previous release: without this flag, its managers ignore the keys in the spec.
                 replace_trusted_keys: true,
                 ..UpdateClusterRequest::default()
             };
@@ -143,13 +139,12 @@ impl Update {
                 .cluster
                 .and_then(|cluster| cluster.spec)
                 .unwrap_or_default();
-            if spec.routes.is_some() {
-                super::routes::confirm_stored(stored.routes.as_ref(), updated.routes.clone())?;
+            if let Some(routes) = &updated.routes {
+                super::routes::print_terms(stored.routes.as_ref(), routes)?;
+                if let Some(dns) = routes.acme_dns.as_ref().filter(|_| self.routes.sets_up_dns()) {
+                    super::routes::print_test_order(dns)?;
+                }
             }
-            if self.routes.sets_up_dns() {
-                super::routes::confirm_dns(updated.routes.as_ref())?;
-            }
-            self.check_nothing_dropped(&spec, &updated)?;
         }
         if (self.replace_after.is_some() || self.disconnect_grace.is_some())
             && let Some(warning) = replace_after_warning(&spec)
@@ -175,34 +170,6 @@ impl Update {
             output::text(unlock_instructions(&key.unlock_key))?;
         }
         Ok(())
-    }
-
-    /// Fails if `updated`, the response of the manager, lacks a setting that it is too old to know.
-    fn check_nothing_dropped(
-        &self,
-        spec: &ClusterSpec,
-        updated: &proto::objects::ClusterSpec,
-    ) -> Result<(), Error> {
-        let ignored = if self.replace_after.is_some() && updated.replace_after.is_none() {
-            "--replace-after"
-        } else if self.trusted_keys.is_given()
-            && updated.trusted_keys.len() != spec.trusted_keys.len()
-        {
-            "trusted keys"
-        } else if spec.verifies_local_images() && updated.verify_local_images.is_none() {
-            "--verify-local-images"
-        } else if spec.notifies_through().is_some() && updated.notify_secret.is_none() {
-            "--notify-secret"
-        } else if self.log_retention.is_some() && updated.log_retention.is_none() {
-            "--log-retention"
-        } else if spec.beats_through().is_some() && updated.heartbeat_secret.is_none() {
-            "--heartbeat-secret"
-        } else {
-            return Ok(());
-        };
-        Err(Error::Failed(format!(
-            "this manager does not support {ignored}: upgrade all managers first"
-        )))
     }
 
     fn applied_to(&self, mut spec: ClusterSpec) -> ClusterSpec {

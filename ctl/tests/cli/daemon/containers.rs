@@ -1,14 +1,43 @@
 //! The fake gRPC server for local containers. It records requests, and lists the containers `web`
 //! and `old`. The container `nope` and the image `missing` do not exist.
 
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::task::{Context, Poll};
+
 use proto::local as wire;
 use proto::rpc::Responses;
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::server::NamedService;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
 
 use super::{GrpcResult, Recorder};
 
 const ID_LENGTH: usize = 64;
+
+/// The service for the containers of all nodes, in which no key selects a task.
+#[derive(Clone)]
+pub(super) struct NoTasks;
+
+impl NamedService for NoTasks {
+    const NAME: &'static str = "swarm.containers.v1.Containers";
+}
+
+impl Service<http::Request<Body>> for NoTasks {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: http::Request<Body>) -> Self::Future {
+        ready(Ok(Status::not_found("no such task").into_http()))
+    }
+}
 
 impl Recorder {
     /// Records a request for a container and returns `response`. Fails for the container `nope`.

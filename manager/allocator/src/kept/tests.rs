@@ -112,14 +112,14 @@ impl World {
         self.settle_and_check();
     }
 
-    /// Stores the endpoint as a leader of an earlier release would.
+    /// Stores the endpoint as it was before slots kept their addresses.
     fn forget_entries(&mut self) {
         let mut endpoint = self.db().endpoint;
         endpoint.kept_addresses.clear();
         self.apply(vec![Action::ServiceEndpoint { service: self.db().id, endpoint }]);
     }
 
-    /// Earlier releases rely on each address having at most one task that has not ended.
+    /// Each address must have at most one task that has not ended.
     fn settle_and_check(&mut self) {
         self.settle();
         let live = self.state.tasks().filter(|task| !task.status.state.is_terminal());

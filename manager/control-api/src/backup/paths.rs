@@ -1,32 +1,21 @@
 //! Checks what a schedule of backups saves, and names what it omits.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::path::Path;
 
-use store::State;
 use types::ServiceSpec;
 use types::backup::{PathOptions, PathRefusal};
 use types::container_spec::MountKind;
-use types::feature_level::BACKUP_PATHS_LEVEL;
 use types::service::labels::{BACKUP, BACKUP_PATHS};
 use types::volume_layout::is_data_path;
 use volumes::saved_mounts;
 
-use crate::service::settings::check_nodes;
-
-/// Sets the label with the paths of a schedule, whatever the client has sent. A schedule that begins
-/// during an upgrade is like one of the earlier release.
-pub(crate) fn note_paths(state: &State, stored: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
+/// Sets the label with the paths of a schedule, whatever the client has sent.
+pub(crate) fn note_paths(stored: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
     match stored.filter(|stored| stored.backup().is_some()) {
         Some(present) => spec.keep_backup_paths_of(present),
-        None => {
-            spec.begin_backup_paths();
-            if spec.labels.contains_key(BACKUP_PATHS)
-                && check_nodes(state, BACKUP_PATHS_LEVEL).is_err()
-            {
-                spec.labels.remove(BACKUP_PATHS);
-            }
-        }
+        None => spec.begin_backup_paths(),
     }
 }
 
@@ -46,11 +35,11 @@ pub(super) fn data_problem(spec: &ServiceSpec) -> Option<String> {
     }
     if spec.savable_paths().next().is_none() {
         let refused = spec.written_paths().find_map(|path| Some((PathRefusal::of(&path)?, path)));
-        let detail = refused.map(|(reason, path)| format!(" ({path} cannot be saved: {reason})"));
-        return Some(format!(
-            "the service has no local named volume, and no writable path with data{}",
-            detail.unwrap_or_default()
-        ));
+        let problem = "the service has no local named volume, and no writable path with data";
+        return Some(match refused {
+            Some((reason, path)) => format!("{problem} ({path} cannot be saved: {reason})"),
+            None => problem.to_owned(),
+        });
     }
     if spec.backup().is_some_and(|settings| !settings.failover.is_zero()) {
         return Some(
@@ -59,21 +48,47 @@ pub(super) fn data_problem(spec: &ServiceSpec) -> Option<String> {
         );
     }
     (options == PathOptions::default() && !spec.labels.contains_key(BACKUP_PATHS)).then(|| {
-        "the service has no local named volume: to save its paths, add paths=on once all nodes \
-         are upgraded"
-            .to_owned()
+        "the service has no local named volume: to save its paths, add paths=on".to_owned()
     })
+}
+
+/// A written mount that the backups of its service omit.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Omission {
+    /// The target of a volume, or the source of a bind mount.
+    path: String,
+    reason: Reason,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Reason {
+    UnsavableVolume,
+    Refused(PathRefusal),
+    /// The schedule could save the path, but has begun without it.
+    Unselected,
+}
+
+impl fmt::Display for Omission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { path, reason } = self;
+        match reason {
+            Reason::UnsavableVolume => write!(f, "{path}: it is no local named volume"),
+            Reason::Refused(refusal) => write!(f, "{path}: {refusal}"),
+            Reason::Unselected => {
+                write!(f, "{path}: add paths=on or exclude={path} to the label {BACKUP}")
+            }
+        }
+    }
 }
 
 /// Names the written mounts that the backups of a service omit, when a write adds to them.
 pub(crate) fn omission_warnings(old: Option<&ServiceSpec>, new: &ServiceSpec) -> Vec<String> {
     let known = old.map(omissions).unwrap_or_default();
-    let warn = |omission: &String| format!("the backups of service {} omit {omission}", new.name);
+    let warn = |omission| format!("the backups of service {} omit {omission}", new.name);
     omissions(new).difference(&known).map(warn).collect()
 }
 
-/// The mounts, each with its reason.
-fn omissions(spec: &ServiceSpec) -> BTreeSet<String> {
+fn omissions(spec: &ServiceSpec) -> BTreeSet<Omission> {
     if spec.backup().is_none() {
         return BTreeSet::new();
     }
@@ -83,14 +98,14 @@ fn omissions(spec: &ServiceSpec) -> BTreeSet<String> {
             && !mount.volume.driver_config.is_tmpfs()
             && !saved_mounts(&spec.task).any(|saved| saved == *mount)
     });
-    let of_volumes = volumes.map(|mount| format!("{}: it is no local named volume", mount.target));
+    let of_volumes = volumes
+        .map(|mount| Omission { path: mount.target.to_string(), reason: Reason::UnsavableVolume });
     // Sockets and devices hold no data, so no one expects them in a backup.
     let paths = spec.written_paths().filter(|path| is_data_path(path) || path == "/");
-    let of_paths =
-        paths.filter(|path| !spec.accounts_for(path)).map(|path| match PathRefusal::of(&path) {
-            Some(reason) => format!("{path}: {reason}"),
-            None => format!("{path}: add paths=on or exclude={path} to the label {BACKUP}"),
-        });
+    let of_paths = paths.filter(|path| !spec.accounts_for(path)).map(|path| {
+        let reason = PathRefusal::of(&path).map_or(Reason::Unselected, Reason::Refused);
+        Omission { path, reason }
+    });
     of_volumes.chain(of_paths).collect()
 }
 
@@ -113,7 +128,7 @@ mod tests {
         let mut spec = ServiceSpec::default();
         Arc::make_mut(&mut spec.task).container.mounts = sources.split(' ').map(mount).collect();
         spec.labels.insert(BACKUP.to_owned(), label.to_owned());
-        note_paths(&State::default(), None, &mut spec);
+        note_paths(None, &mut spec);
         spec
     }
 
@@ -122,7 +137,7 @@ mod tests {
         let old = spec("every=1h", "db /srv/a /run/docker.sock");
         assert_eq!(omission_warnings(None, &old), [""; 0]);
         let mut new = spec("every=1h,exclude=/tv", "db  / /srv/a /srv/b /tv /var/lib");
-        note_paths(&State::default(), Some(&old), &mut new);
+        note_paths(Some(&old), &mut new);
         let warnings = omission_warnings(Some(&old), &new);
         let expected = [
             "/: it is the root",

@@ -151,7 +151,6 @@ pub(super) fn store_result(
         stored.error = new.error;
         stored.paths = new.paths;
         stored.served_requests = new.served_requests;
-        stored.pruned_at = stored.pruned_at.max(new.pruned_at);
     }
 }
 

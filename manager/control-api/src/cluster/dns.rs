@@ -3,7 +3,6 @@
 
 use acme::Credentials;
 use store::State;
-use types::feature_level::{LEGO_5_LEVEL, ROUTE_OPTIONS_LEVEL};
 use types::route::{DnsSettings, Tls};
 use types::{ClusterSpec, Version};
 
@@ -25,12 +24,10 @@ impl ControlApi {
             return Ok(());
         };
         let stored = before.spec.acme_dns();
-        // Older clients drop the version of lego from settings that they do not change.
-        let is_lego_5 = stored.is_some_and(|dns| dns.is_lego_5);
         let mut dns = match settings.acme_dns.take() {
             Some(dns) if dns.is_off() => return Ok(()),
-            Some(dns) if Some(&DnsSettings { is_lego_5, ..dns.clone() }) != stored => dns,
-            // Older clients send the route settings without this part.
+            Some(dns) if Some(&dns) != stored => dns,
+            // Settings that the request omits or repeats need no test order.
             Some(_) | None => {
                 settings.acme_dns = stored.cloned();
                 return Ok(());
@@ -39,8 +36,6 @@ impl ControlApi {
         if settings.acme_directory.is_empty() {
             return Err(Error::Precondition(NO_AUTHORITY.to_owned()));
         }
-        // The settings raise the feature level, after which older nodes run no proxy.
-        crate::service::settings::check_nodes(&self.store.state(), ROUTE_OPTIONS_LEVEL)?;
         let key = self.store_key().await?;
         let credentials = Credentials::read(&self.store.state(), &dns.secret, &key)
             .map_err(|error| Error::Precondition(error.to_string()))?;
@@ -51,10 +46,6 @@ impl ControlApi {
         identified.map_err(|error| {
             Error::Precondition(format!("failed to run lego (--acme-dns-image): {error}"))
         })?;
-        if dns.is_lego_5 {
-            // The update would be refused as well, but the test order counts towards rate limits.
-            self.check_feature_level(LEGO_5_LEVEL)?;
-        }
         let internet = self.internet.clone();
         let system = self.system.clone();
         let proof = acme::prove_dns(internet, system, settings, &dns, &credentials, &key).await;

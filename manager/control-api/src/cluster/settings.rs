@@ -3,7 +3,6 @@
 
 use types::certificate::AcmeAccount;
 use types::cluster::{ClusterNetworkSpec, Notifications};
-use types::feature_level::cluster_level;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
 
@@ -31,7 +30,6 @@ impl ControlApi {
         let mut notifications = None;
         if let Some((spec, version)) = &mut update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
-            self.check_feature_level(cluster_level(spec))?;
             account = self.register_acme_account(spec, version).await?;
             self.try_heartbeat(spec).await?;
             self.set_up_dns(spec, version).await?;
@@ -142,7 +140,7 @@ fn new_unlock_key() -> Result<Zeroizing<String>, Error> {
         .map_err(|error| Error::Token(error.to_string()))
 }
 
-/// An empty name is not stored, so that it needs no feature level.
+/// A request without a name keeps the stored one, and an empty name removes it.
 fn secret_name(requested: Option<String>, stored: Option<String>) -> Option<String> {
     requested.or(stored).filter(|name| !name.is_empty())
 }
@@ -158,7 +156,7 @@ fn updated_cluster(
         if cluster.meta.version != *version {
             return Err(Error::Stale { object: "the swarm".to_owned() });
         }
-        // Older clients do not know the mesh and WireGuard's port, and send the settings without.
+        // A request may omit the mesh and WireGuard's port, which are no settings of Docker.
         let mesh = spec.network.mesh || cluster.spec.network.mesh;
         let wireguard_port = spec.network.wireguard_port.or(cluster.spec.network.wireguard_port);
         if cluster.spec.network
@@ -169,7 +167,7 @@ fn updated_cluster(
             ));
         }
         cluster.spec = ClusterSpec {
-            // Older clients do not send these settings, so missing ones keep their values.
+            // Settings that the request omits keep their values.
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
             log_retention: spec.log_retention.or(cluster.spec.log_retention),
             verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
@@ -182,7 +180,6 @@ fn updated_cluster(
             network: cluster.spec.network,
             ..spec.clone()
         };
-        cluster.feature_level = cluster.feature_level.max(cluster_level(spec));
     }
     let has_autolock = cluster.spec.autolock_managers;
     if update.rotate_unlock_key && !has_autolock {
@@ -259,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn log_retention_needs_its_level_and_survives_older_clients() {
+    fn log_retention_survives_an_update_that_omits_it() {
         let update = |before: &Cluster, log_retention| {
             let spec = ClusterSpec { log_retention, ..before.spec.clone() };
             let spec = Some((spec, before.meta.version));
@@ -267,8 +264,7 @@ mod tests {
                 .unwrap()
         };
         let zero = Some(std::time::Duration::ZERO);
-        let set = update(&Cluster { feature_level: 1, ..cluster(NO_AUTOLOCK, "") }, zero);
-        assert_eq!(set.feature_level, types::feature_level::KEPT_LOGS_LEVEL);
+        let set = update(&cluster(NO_AUTOLOCK, ""), zero);
         assert_eq!(update(&set, None).spec.log_retention, zero);
     }
 

@@ -1,7 +1,7 @@
 //! Decides which destinations the containers of a deployer's stack must not reach.
 //!
-//! An upgrade cuts no connection, so nothing is blocked if either the deployer or the stack is older
-//! than the firewall. A stack loses that exemption for good when one of its services gets the label.
+//! An upgrade cuts no connection, so nothing is blocked for a stack that was stored before the
+//! firewall existed. It loses that exemption for good when one of its services gets the label.
 
 use std::sync::Arc;
 

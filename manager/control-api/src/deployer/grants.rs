@@ -1,7 +1,7 @@
 //! Changes the grants of a deployer, and finds the services that need the grant `managers`.
 //!
-//! The constraint of a deployer is part of its specs, where earlier releases also honor it. The
-//! grant therefore removes it from them. That is no deployment, and replaces no task that runs.
+//! The constraint of a deployer is part of its specs. The grant therefore removes it from them.
+//! That is no deployment, and replaces no task that runs.
 
 use std::sync::Arc;
 

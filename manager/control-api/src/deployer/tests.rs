@@ -36,7 +36,6 @@ async fn swarm() -> Fixture {
     for name in ["n1", "n2"] {
         let mut node = Node::clone(fixture.store.state().node(node_id(name)).unwrap());
         let description = node.description.as_mut().unwrap();
-        description.feature_level = types::FEATURE_LEVEL;
         description.volumes =
             vec![NodeVolume { name: format!("shop_x_{MARKER}"), ..Default::default() }];
         let image = |name: &str| NodeImage {
@@ -66,7 +65,6 @@ fn deployer(fixture: &Fixture, grants: &str) -> ControlApi {
     let confinement = Confinement {
         stacks: vec!["shop".to_owned(), "pr-*".to_owned()],
         grants: grants.split_whitespace().map(str::to_owned).collect(),
-        is_firewalled: true,
     };
     ControlApi { deployer: Some(Arc::new(confinement)), ..fixture.api.as_caller(Caller::Deployer) }
 }

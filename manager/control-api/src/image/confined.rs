@@ -3,7 +3,6 @@
 
 use store::State;
 use types::deployer::{Confinement, registry_host};
-use types::feature_level::{IMAGE_ORIGIN_LEVEL, supports};
 use types::image::{ImageName, Reference};
 use types::image_tag::TagOrigin;
 use types::login::Login;
@@ -166,13 +165,10 @@ impl ControlApi {
     }
 }
 
-/// Whether a tag names an image that was built or loaded, or is on a node that would not say so.
+/// Whether a tag names an image that was built or loaded, or whose origin is unknown.
 fn may_be_local(state: &State, tag: &Reference) -> bool {
     let origin = state.image_tag(tag).map(|known| known.origin);
-    let canonical = tag.canonical();
-    let older_nodes = state.nodes().filter(|node| !supports(node, IMAGE_ORIGIN_LEVEL));
     matches!(origin, Some(TagOrigin::Local | TagOrigin::Unknown))
-        || older_nodes.flat_map(|node| node.images()).any(|image| image.names.contains(&canonical))
 }
 
 fn no_image(name: &Reference, reason: &str) -> Error {

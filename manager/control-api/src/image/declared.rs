@@ -10,7 +10,6 @@ use registry::Credentials;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use types::ServiceSpec;
-use types::feature_level::{COMPOSE_LEVEL, supports};
 use types::image::Reference;
 use types::volume_layout::{DataPaths, data_variables};
 use volumes::{image_key, image_paths, keys_of_image};
@@ -56,15 +55,15 @@ struct Defaults {
 
 impl ControlApi {
     /// The paths that the image of a service declares. `None` if its registry has not provided them,
-    /// and no node that reports them has the image.
+    /// and no node has the image.
     pub(crate) fn volumes_of_image(&self, spec: &ServiceSpec) -> Option<Vec<String>> {
         let key = image_key(&spec.task.container)?;
         if let Some(paths) = self.declared_volumes.lock().get(&key) {
             return Some(paths.mounts.iter().cloned().collect());
         }
         let state = self.store.state();
-        let reporting = state.nodes().filter(|node| supports(node, COMPOSE_LEVEL));
-        let copies = reporting
+        let copies = state
+            .nodes()
             .flat_map(|node| node.images())
             .filter(|image| keys_of_image(image).any(|other| other == key));
         // A node omits the paths if its description has no room for them.

@@ -15,7 +15,7 @@ const MESSAGE: &str =
     "Raft member without a node: the leader removes it as soon as the quorum permits";
 
 impl ControlApi {
-    /// Returns a placeholder node for each member that has no node.
+    /// Returns a substitute node for each member that has no node.
     pub(super) fn undeclared_members(&self, state: &State) -> Vec<Arc<Node>> {
         let is_declared = |raft_id| state.nodes().any(|node| raft_id_of(node) == Some(raft_id));
         let mut members = self.membership.managers();
@@ -33,13 +33,13 @@ impl ControlApi {
         members.into_iter().map(placeholder).map(Arc::new).collect()
     }
 
-    /// Returns the placeholder node with this ID or hostname.
+    /// Returns the substitute node with this ID or hostname.
     pub(super) fn undeclared_member(&self, state: &State, key: &str) -> Option<Arc<Node>> {
         let is_named = |node: &Arc<Node>| node.id.as_str() == key || node.hostname() == key;
         self.undeclared_members(state).into_iter().find(is_named)
     }
 
-    /// Removes the member behind a placeholder node from the Raft group.
+    /// Removes the member behind a substitute node from the Raft group.
     pub(super) async fn remove_undeclared(&self, node: &Node) -> Result<NodeId, Error> {
         let raft_id = raft_id_of(node).expect("a placeholder has the Raft ID of its member");
         self.membership.remove_member(raft_id).await.map_err(Error::Precondition)?;

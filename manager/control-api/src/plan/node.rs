@@ -55,18 +55,19 @@ impl ControlApi {
             for service in services.values() {
                 let outages = outages(&state, &after, service, id);
                 let stopped = stopped_tasks(&state, &after, service.id);
+                let mut objects_to_outage = false;
                 for task in stopped.into_iter().filter(|task| task.node_id == Some(id)) {
-                    objections.extend(stops.objections(task, outages.first().cloned()));
+                    for objection in stops.objections(task, outages.first().cloned()) {
+                        objects_to_outage |= objection.kind == ObjectionKind::NoNode;
+                        objections.insert(objection);
+                    }
                 }
-                plan.warnings.extend(outages);
+                plan.warnings.extend(outages.into_iter().skip(usize::from(objects_to_outage)));
             }
             plan.objections = objections.into_iter().collect();
-            // Older clients only show the warnings.
-            let others = plan.objections.iter().filter(|found| found.kind != ObjectionKind::NoNode);
-            plan.warnings.extend(others.map(|objection| objection.reason.clone()));
             plan.warnings.extend(proxy_warning);
             plan.warnings.sort_unstable();
-            Ok(plan.with_risks(risks))
+            Ok(ChangePlan { risks, ..plan })
         })
         .await
     }

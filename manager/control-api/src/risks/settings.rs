@@ -59,7 +59,7 @@ pub(super) fn ineffective_labels(old: Option<&Service>, new: &Service) -> Vec<Ri
     unknown.chain(has_unread_schedule(old, new).then(|| to_risk(schedule::LABEL, remedy))).collect()
 }
 
-/// Flags, Docker's clients and earlier releases set the label without turning it into a schedule.
+/// Flags and Docker's clients set the label without turning it into a schedule.
 fn has_unread_schedule(old: Option<&Service>, new: &Service) -> bool {
     let label = schedule::expression(&new.spec.labels);
     label.is_some()

@@ -79,12 +79,8 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
 /// Two nodes. The first has images with different layouts, and five volumes.
 async fn swarm() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
-    let mut second = Node::clone(fixture.store.state().node(node_id("n2")).unwrap());
-    second.description.as_mut().unwrap().feature_level = types::feature_level::FEATURE_LEVEL;
-    fixture.commit(Action::Update(second.into())).await;
     let mut node = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
     let description = node.description.as_mut().unwrap();
-    description.feature_level = types::feature_level::FEATURE_LEVEL;
     let image = |name: &str, volume: Option<&str>, data: Option<&str>| NodeImage {
         names: vec![format!("docker.io/library/{name}")],
         volumes: Vec::from_iter(volume.map(str::to_owned)),
@@ -186,7 +182,8 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         let created = api.create_service(spec("db", words)).await.unwrap();
         assert_eq!(summary(&created.risks), expected, "{words}");
         assert_eq!(created.warnings, Vec::from_iter(created.risks.iter().map(Risk::to_string)));
-        assert_eq!((plan.risks, plan.warnings), (created.risks, created.warnings), "{words}");
+        assert_eq!(plan.warnings_and_risks(), created.warnings, "{words}");
+        assert_eq!(plan.risks, created.risks, "{words}");
         assert_eq!(
             summary(&api.list_volumes().risks),
             if lasts { expected } else { "" },

@@ -81,8 +81,7 @@ pub(crate) fn check_new_content(state: &State, id: ContentId, data: &[u8]) -> Re
 }
 
 fn check_passwords(data: &[u8]) -> Result<(), String> {
-    let text = seal::Plain::new(text_file::decode(data)?.into_bytes());
-    passwords::parse(&text).map(drop).map_err(|error| error.to_string())
+    passwords::parse(data).map(drop).map_err(|error| error.to_string())
 }
 
 fn check_page(data: &[u8]) -> Result<(), String> {
@@ -93,6 +92,8 @@ fn check_page(data: &[u8]) -> Result<(), String> {
             data.len()
         ));
     }
-    let is_empty = text_file::decode(data)?.trim().is_empty();
+    let text = text_file::decode(data);
+    text_file::check_value(&text)?;
+    let is_empty = text.trim().is_empty();
     if is_empty { Err("it is empty, but an error page needs HTML".to_owned()) } else { Ok(()) }
 }

@@ -3,29 +3,17 @@
 mod options;
 
 use store::Action;
-use types::feature_level::ROUTE_LEVEL;
 use types::network::PublishedPort;
 use types::service::ServiceMode;
 use types::service::labels::{AUTOSCALE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS};
-use types::{
-    Cluster, FEATURE_LEVEL, Meta, Network, NetworkId, NetworkSpec, Node, SecretSpec, Service,
-    ServiceId, ServiceSpec,
-};
+use types::{Meta, Network, NetworkId, NetworkSpec, Node, SecretSpec, ServiceSpec};
 
 use crate::testing::{Fixture, service_named};
 use crate::{ClusterUpdate, ClusterView, ControlApi, Error, UpdateContent, UpdateService};
 
-/// A cluster whose nodes support routes, so that the first route can raise its feature level.
-async fn upgraded_cluster() -> Fixture {
+/// A manager, a worker and the ingress network.
+async fn with_ingress() -> Fixture {
     let fixture = Fixture::manager_with_workers(1).await;
-    let mut cluster = Cluster::clone(&fixture.api.stored_cluster().unwrap());
-    cluster.feature_level = ROUTE_LEVEL - 1;
-    fixture.commit(Action::Update(cluster.into())).await;
-    for node in fixture.store.state().nodes() {
-        let mut node = Node::clone(node);
-        node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
-        fixture.commit(Action::Update(node.into())).await;
-    }
     // Proxies reach tasks through the ingress network.
     let spec = NetworkSpec { ingress: true, ..NetworkSpec::default() };
     let id = NetworkId::from_number(1);
@@ -66,7 +54,7 @@ async fn set_proxy_ports(fixture: &Fixture, http: u16, https: u16) -> Result<Clu
 
 #[tokio::test]
 async fn invalid_or_conflicting_routes_and_labels_without_a_route_are_refused() {
-    let Fixture { api, .. } = upgraded_cluster().await;
+    let Fixture { api, .. } = with_ingress().await;
     let web = api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap().service;
     let job =
         ServiceSpec { mode: ServiceMode::GlobalJob {}, ..labeled("x", ROUTE, "b.test,tls=off") };
@@ -94,7 +82,7 @@ async fn invalid_or_conflicting_routes_and_labels_without_a_route_are_refused() 
 
 #[tokio::test]
 async fn routes_use_other_ports_beside_traefik() {
-    let fixture = upgraded_cluster().await;
+    let fixture = with_ingress().await;
     let api = &fixture.api;
     let web = labeled("web", ROUTE, "a.test,tls=off");
     // The service `traefik` publishes port 80, which routes use by default.
@@ -108,27 +96,15 @@ async fn routes_use_other_ports_beside_traefik() {
     {
         assert_refused(set_proxy_ports(&fixture, port, 444).await, problem);
     }
-    // An older client omits the settings for routes, which must keep their values.
+    // Settings for routes that a request omits must keep their values.
     let mut cluster = api.cluster().unwrap();
     let settings = cluster.spec.routes.take();
     assert_eq!(store_settings(api, cluster).await.unwrap().spec.routes, settings);
 }
 
 #[tokio::test]
-async fn route_labels_have_no_effect_below_the_feature_level() {
-    let fixture = upgraded_cluster().await;
-    // These two would conflict if their labels had a meaning.
-    for (id, name) in [(1, "a"), (2, "b")] {
-        let service = Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test"));
-        fixture.insert(service).await;
-    }
-    let checks_dns = false;
-    assert_eq!(fixture.api.list_routes(checks_dns).await.routes, []);
-}
-
-#[tokio::test]
 async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
-    let Fixture { api, .. } = upgraded_cluster().await;
+    let Fixture { api, .. } = with_ingress().await;
     let secret_name = "Cert";
     let sealed = |pem: String| {
         Some(api.seal_key().seal(secret_name.as_bytes(), pem.into_bytes().into()).unwrap())
@@ -172,7 +148,7 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
 
 #[tokio::test]
 async fn services_of_a_stack_exchange_their_routes() {
-    let fixture = upgraded_cluster().await;
+    let fixture = with_ingress().await;
     let deploy = |hosts: [&str; 2]| {
         let routed = |(name, host)| labeled(name, ROUTE, &format!("{host},tls=off"));
         let services = ["s_blue", "s_green"].into_iter().zip(hosts).map(routed);
@@ -199,7 +175,7 @@ async fn services_of_a_stack_exchange_their_routes() {
 
 #[tokio::test]
 async fn preview_of_a_node_update_warns_of_the_loss_of_the_last_proxy() {
-    let Fixture { api, .. } = upgraded_cluster().await;
+    let Fixture { api, .. } = with_ingress().await;
     api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap();
     let mut cluster = api.cluster().unwrap();
     let routes = cluster.spec.routes.get_or_insert_default();
@@ -219,7 +195,7 @@ async fn preview_of_a_node_update_warns_of_the_loss_of_the_last_proxy() {
 
 #[tokio::test]
 async fn dns_must_name_only_addresses_of_proxies() {
-    let fixture = upgraded_cluster().await;
+    let fixture = with_ingress().await;
     let [private, public, other]: [std::net::IpAddr; 3] =
         ["10.0.0.1", "203.0.113.1", "2001:db8::9"].map(|text| text.parse().unwrap());
     let mut node = Node::clone(fixture.store.state().managers().next().unwrap());
@@ -237,7 +213,7 @@ async fn dns_must_name_only_addresses_of_proxies() {
 
 #[tokio::test]
 async fn address_of_a_demoted_manager_is_wrong_although_it_was_validated() {
-    let fixture = upgraded_cluster().await;
+    let fixture = with_ingress().await;
     let address: std::net::IpAddr = "203.0.113.2".parse().unwrap();
     fixture.api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap();
     let issued = types::certificate::Issued {

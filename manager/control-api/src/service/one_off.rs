@@ -59,7 +59,6 @@ impl ControlApi {
             let json = store_key.open(&context, sealed.bytes()).map_err(Error::Seal)?;
             store_login(&store_key, &mut job, &spec, json)?;
         }
-        self.raise_level_for_spec(&spec).await?;
         let id = job.id;
         self.propose(vec![Action::Create(Object::from(job))]).await?;
         Ok(ServiceChanged::new(self.stored_service(id)?, Vec::from_iter(warning), vec![]))

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::{Action, State};
-use types::feature_level::RELEASE_LEVEL;
 use types::rebalance::Rebalancing;
 use types::risk::Risk;
 use types::update::UpdateOrder;
@@ -46,9 +45,7 @@ impl ControlApi {
         let (mut expected, service_ids) =
             background::blocking(move || forecast(&state, &keys, now)).await?;
         expected.risks = self.risks_of_ending(&self.state(), &service_ids, Ending::Plain);
-        if !dry_run && !service_ids.is_empty() {
-            // This feature level has introduced rebalancing.
-            self.require_level(RELEASE_LEVEL).await?;
+        if !dry_run {
             for id in service_ids {
                 self.request_moves(id).await?;
             }

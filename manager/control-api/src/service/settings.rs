@@ -4,14 +4,7 @@
 
 use store::State;
 use types::autoscale::Autoscale;
-use types::backup::PathOptions;
-use types::feature_level::{
-    BACKUP_LEVEL, BACKUP_PATHS_LEVEL, RELEASE_LEVEL, ROUTE_LEVEL, ROUTE_OPTIONS_LEVEL,
-    SHARED_NETWORK_LEVEL, supports,
-};
 use types::network::{NetworkTarget, PublishMode, PublishedPort};
-use types::node::NodeState;
-use types::route::Route;
 use types::service::labels::{
     self, AUTOSCALE, BACKUP, REBALANCE, ROUTE, Settings, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE,
     UPDATE_STEPS,
@@ -70,36 +63,7 @@ pub(crate) fn check(
     }
     crate::backup::check_shared_volumes(state, service)?;
     crate::network::sidecar::check(state, spec)?;
-
-    let gains = |has_feature: fn(&Service) -> bool| {
-        has_feature(service) && !stored.is_some_and(has_feature)
-    };
-    // `RELEASE_LEVEL` is the feature level that has introduced trials and autoscaling.
-    if gains(|service| service.open_trial().is_some()) || gains(|service| service.scaling.is_some())
-    {
-        check_nodes(state, RELEASE_LEVEL)?;
-    }
-    if has_routes && !stored.is_some_and(|stored| stored.spec.has_routes()) {
-        check_nodes(state, ROUTE_LEVEL)?;
-    }
-    if gains(|service| service.spec.routes().iter().any(Route::has_later_options)) {
-        check_nodes(state, ROUTE_OPTIONS_LEVEL)?;
-    }
-    if gains(|service| has_shared_route(&service.spec)) {
-        check_nodes(state, SHARED_NETWORK_LEVEL)?;
-    }
-    if gains(|service| service.spec.backup().is_some()) {
-        check_nodes(state, BACKUP_LEVEL)?;
-    }
-    if gains(|service| service.spec.path_options() != PathOptions::default()) {
-        check_nodes(state, BACKUP_PATHS_LEVEL)?;
-    }
     Ok(())
-}
-
-/// Whether proxies must connect to the node or the sidecar of its tasks.
-fn has_shared_route(spec: &ServiceSpec) -> bool {
-    spec.has_route_to_node() || (spec.task.sidecar().is_some() && spec.has_routes())
 }
 
 /// Whether the setting in the label `key` only works with requests that pass a proxy, such as the
@@ -194,30 +158,6 @@ fn rebalance_problem(spec: &ServiceSpec) -> Option<String> {
     }
     let interrupts = spec.update_config.order != UpdateOrder::StartFirst;
     interrupts.then(|| "rebalancing needs the update order start-first (--update-order)".to_owned())
-}
-
-/// Fails if a node that is not down has reported a lower feature level. Older daemons ignore
-/// traffic shares and routes, and report no load for autoscaling.
-pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
-    let mut nodes = state
-        .nodes()
-        .filter(|node| node.status.state != NodeState::Down && node.description.is_some());
-    let features = match level {
-        ROUTE_LEVEL => "routes",
-        ROUTE_OPTIONS_LEVEL => "the new options of routes and certificates",
-        BACKUP_LEVEL => "backups",
-        // `BACKUP_PATHS_LEVEL` is the same level.
-        SHARED_NETWORK_LEVEL => "the new options of backups, and routes to a shared network",
-        _ => "update steps and autoscaling",
-    };
-    match nodes.find(|node| !supports(node, level)) {
-        None => Ok(()),
-        Some(node) => Err(Error::Precondition(format!(
-            "{features} need feature level {level}, which node {} does not support: \
-             upgrade all nodes first",
-            node.hostname()
-        ))),
-    }
 }
 
 #[cfg(test)]

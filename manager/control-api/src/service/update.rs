@@ -9,7 +9,6 @@ use std::time::Duration;
 use store::{Action, Object, State};
 use types::container_spec::MountKind;
 use types::deployment::{Outcome, Rollout, Stage, Working};
-use types::feature_level::required_level;
 use types::service::ServiceMode::Replicated;
 use types::service::labels::{AUTOSCALE, BACKUP};
 use types::{Service, ServiceId, ServiceSpec, Task, Timestamp, Version};
@@ -60,7 +59,6 @@ impl ControlApi {
     pub async fn update_service(&self, update: UpdateService) -> Result<ServiceChanged, Error> {
         self.check_service_update(&update)?;
         let (mut changed, warnings) = self.changed_service(&update).await?;
-        self.raise_level_for_spec(&changed.spec).await?;
         // The client of a rollback selects its login for the present image, not for the target.
         if let UpdateTo::Spec(requested) = &update.to {
             self.store_requested_login(&mut changed, requested, &update.image).await?;
@@ -118,7 +116,6 @@ impl ControlApi {
         crate::network::fixed::keep(&state, &stored.spec.task, &mut spec);
         // This call only reports errors before the slow query of the registry.
         self.with_new_spec(&state, stored, spec.clone(), Service::with_spec)?;
-        self.check_feature_level(required_level(&spec))?;
         // Only a changed image is resolved. The stored image is pinned to a digest, so a plain tag
         // always differs from it, and gets the newest image.
         let image_warning = if spec.task.container.image == stored.spec.task.container.image {
@@ -187,7 +184,7 @@ impl ControlApi {
     ) -> Result<Service, Error> {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
-        crate::backup::note_paths(state, Some(&stored.spec), &mut spec);
+        crate::backup::note_paths(Some(&stored.spec), &mut spec);
         let changed =
             write(&with_proven_spec_marked(state, stored, &spec, self.system.now()), spec);
         settings::check(state, Some(stored), &changed)?;

@@ -6,7 +6,6 @@ use store::{Action, Earlier, Kind, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::data::{DataProgress, DataRollback};
 use types::deployment::{DataReturn, Deployment, Outcome, ReturnedVolume};
-use types::feature_level::DATA_RETURN_LEVEL;
 use types::node::NodeState;
 use types::service::labels::BACKUP;
 use types::stack::STACK_LABEL;
@@ -53,8 +52,6 @@ impl ControlApi {
             let problem = "only an operator can return a volume from a backup";
             return Err(Error::Precondition(problem.to_owned()));
         }
-        // An older leader would start the tasks at once.
-        self.check_feature_level(DATA_RETURN_LEVEL)?;
         let state = self.store.state();
         let (rollback, ids) = match begun(&state, name, request.to) {
             Some(rollback) => (rollback, vec![]),

@@ -134,7 +134,7 @@ fn deploy_service(
     let known = old.map(validate::warnings).unwrap_or_default();
     let added = validate::warnings(&spec).into_iter().filter(|warning| !known.contains(warning));
     draft.changes.warnings.extend(added);
-    crate::backup::note_paths(&draft.state, old, &mut spec);
+    crate::backup::note_paths(old, &mut spec);
     draft.changes.warnings.extend(crate::backup::omission_warnings(old, &spec));
     draft.changes.warnings.extend(crate::route::check::plaintext_warning(&draft.state, &spec));
     let Some(stored) = stored else {
@@ -179,7 +179,7 @@ fn deploy_service(
 }
 
 /// Files only end a schedule if they empty or remove its label. So a schedule stays that a user has
-/// set by hand, or whose label an earlier swarmctl does not read.
+/// set by hand, or whose label Docker's CLI does not read.
 fn keep_schedule(stored: &ServiceSpec, spec: &mut ServiceSpec) {
     let has_label = |spec: &ServiceSpec| spec.labels.contains_key(schedule::LABEL);
     let ends =

@@ -6,16 +6,13 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::{DataReturn, Phase};
-use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::risk::Risk;
 use types::secret::ContentId;
 use types::stack::builds::BuildRecord;
 use types::stack::saving::SavePlan;
 use types::stack::{FileNotes, STACK_LABEL, Stack};
 use types::update::FailureAction;
-use types::{
-    Cluster, Labels, NetworkId, NodeId, Service, ServiceSpec, StackId, Timestamp, Version,
-};
+use types::{Labels, NetworkId, NodeId, Service, ServiceSpec, StackId, Timestamp, Version};
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
 use crate::deployer::{Stage, is_firewalled};
@@ -53,8 +50,8 @@ pub(super) struct Changes {
     pub(super) target: Option<String>,
     /// The nodes that a deployment has selected for paths and bind mounts, by their sources.
     pub(super) source_nodes: BTreeMap<String, NodeId>,
-    /// While this has data, the changes are not written.
-    pub(super) saving: SavePlan,
+    /// While there is data to save, the changes are not written.
+    pub(super) saving: Option<SavePlan>,
 }
 
 impl Changes {
@@ -77,6 +74,7 @@ impl Changes {
         let plan = ChangePlan {
             objects,
             warnings,
+            risks: self.risks,
             volume_nodes,
             new_sets: self.new_sets,
             placement: self.placement,
@@ -84,7 +82,7 @@ impl Changes {
             saving: self.saving,
             ..ChangePlan::default()
         };
-        (plan.with_risks(self.risks), ids)
+        (plan, ids)
     }
 }
 
@@ -268,7 +266,7 @@ impl<'a> Draft<'a> {
         spec_of: impl Fn(&S) -> &ServiceSpec,
         plan: impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
-        let mut failed = self.plan_in_rounds(services.iter().collect(), &plan);
+        let failed = self.plan_in_rounds(services.iter().collect(), &plan);
         // Two or more services that exchange their routes block each other. They are tried again
         // without their old routes, which needs no action, because their updates replace those.
         let current = |(service, _): &(&S, Error)| {
@@ -283,29 +281,7 @@ impl<'a> Draft<'a> {
             self.state.release_routes(&service);
         }
         let pending = failed.iter().map(|(service, _)| *service).collect();
-        let remaining = self.plan_in_rounds(pending, &plan);
-        if !remaining.is_empty() {
-            return remaining;
-        }
-        match self.raise_level(ROUTE_EXCHANGE_LEVEL) {
-            Ok(()) => vec![],
-            Err(error) => {
-                // Older managers cannot apply an exchange. One service is enough to report that.
-                let (first_service, _) = failed.remove(0);
-                vec![(first_service, error)]
-            }
-        }
-    }
-
-    /// Raises the feature level of the cluster before all other changes, in the same transaction.
-    fn raise_level(&mut self, feature_level: u32) -> Result<(), Error> {
-        let must_raise = self.api.check_feature_level(feature_level)?;
-        if must_raise {
-            let cluster = self.before.cluster().ok_or(Error::NotReady)?;
-            let cluster = Cluster { feature_level, ..Cluster::clone(cluster) };
-            self.actions.insert(0, Action::Update(cluster.into()));
-        }
-        Ok(())
+        self.plan_in_rounds(pending, &plan)
     }
 
     /// Plans services in rounds until a round makes no progress, and returns those that still fail.

@@ -119,7 +119,7 @@ fn text_bytes(change: &FieldChange) -> usize {
 }
 
 /// The present deployment of a stack. Its result is the worst result among the deployments that its
-/// services had at that time. Docker's CLI and older daemons record no deployment of the stack;
+/// services had at that time. Docker's CLI records no deployment of the stack;
 /// the present deployments of the services count then.
 ///
 /// `next` is the state after the change being planned, which can end deployments of services. It

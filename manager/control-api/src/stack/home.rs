@@ -6,7 +6,6 @@ use scheduler::{Neighbor, Reason, Shared, Sites, Wishes};
 use store::{Action, Kind, State, Transaction};
 use types::constraint::all_match;
 use types::container_spec::clean_path;
-use types::feature_level::STACK_NODE_LEVEL;
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 use types::stack::home::{Access, Home, NodePath, node_paths};
@@ -21,7 +20,6 @@ use crate::{Error, key};
 /// The node that the user has named. An existing stack only accepts its own.
 pub(super) fn requested_node(draft: &Draft<'_>, inputs: &Inputs) -> Result<Option<NodeId>, Error> {
     let Some(name) = &inputs.node else { return Ok(None) };
-    draft.api.check_feature_level(STACK_NODE_LEVEL)?;
     let state = &draft.state;
     let stack = &draft.stack;
     let node = key::node(state, name, draft.api.membership.self_id())?;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use scheduler::StackMove;
 use store::{Action, State};
 use types::NodeId;
-use types::feature_level::STACK_NODE_LEVEL;
 use types::stack::home::NodePath;
 use volumes::hostname;
 
@@ -28,7 +27,6 @@ impl ControlApi {
     /// # Errors
     /// Fails if a part of the stack could not follow.
     pub fn plan_stack_move(&self, name: &str, to: &str) -> Result<StackMovePlan, Error> {
-        self.check_feature_level(STACK_NODE_LEVEL)?;
         let state = self.state();
         let to = key::node(&state, to, self.membership.self_id())?.id;
         let planned = stack_move(&state, name, to)?;
@@ -62,7 +60,6 @@ impl ControlApi {
     /// Fails like [`Self::plan_stack_move`].
     pub async fn move_stack(&self, name: &str, from: NodeId, to: &str) -> Result<u64, Error> {
         let to = self.plan_stack_move(name, to)?.to;
-        self.require_level(STACK_NODE_LEVEL).await?;
         let id = self.new_move_id();
         self.propose_with_retries(|| {
             let state = self.state();

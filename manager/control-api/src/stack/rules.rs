@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use store::{Kind, State};
 use types::container_spec::{Mount, MountKind};
-use types::feature_level::COMPOSE_LEVEL;
 use types::network::{Protocol, PublishedPort};
 use types::stack::volumes::Derived;
 use types::stack::{FileNotes, Rules, STACK_LABEL};
@@ -49,16 +48,8 @@ pub(super) fn check_request(draft: &Draft<'_>, inputs: &Inputs) -> Result<(), Er
     if of_services.any(|other| other != requested) {
         return Err(Invalid::new("Services", "all of them must have the same rules").into());
     }
-    if requested == Rules::Compose {
-        if stack.contains('.') {
-            return Err(Invalid::new("Name", format!("{stack:?} must not contain a dot")).into());
-        }
-        draft.api.check_feature_level(COMPOSE_LEVEL).map_err(|error| match error {
-            Error::Precondition(problem) => {
-                Error::Precondition(format!("{problem}, with `swarmctl upgrade`"))
-            }
-            other => other,
-        })?;
+    if requested == Rules::Compose && stack.contains('.') {
+        return Err(Invalid::new("Name", format!("{stack:?} must not contain a dot")).into());
     }
     let stored = Volumes::new(&draft.before).rules_of(stack);
     let Some(stored) = stored.filter(|stored| *stored != requested) else { return Ok(()) };

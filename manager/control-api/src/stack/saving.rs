@@ -19,9 +19,9 @@ use crate::service::stack_services;
 /// has gained writes that are worth a lasting copy.
 const RETRY_TIME_MAX: Duration = Duration::from_hours(1);
 
-/// The plan has no data unless the draft changes an image or runs a migration. It covers the whole
+/// There is no plan unless the draft changes an image or runs a migration. It covers the whole
 /// stack, because a program that migrates at its start changes a database that is not deployed.
-pub(super) fn plan(draft: &Draft<'_>) -> SavePlan {
+pub(super) fn plan(draft: &Draft<'_>) -> Option<SavePlan> {
     let Draft { before, state, stack, .. } = draft;
     let stored = |service: &Service| before.service(service.id).map(|old| &**old);
     // Only the actions have the places of the services in the sequence of the deployment.
@@ -30,7 +30,7 @@ pub(super) fn plan(draft: &Draft<'_>) -> SavePlan {
         _ => None,
     });
     if !written.any(|new| has_new_image(stored(new), new) || migrates(stored(new), new)) {
-        return SavePlan::default();
+        return None;
     }
     let mut data = BTreeSet::from_iter(Volumes::new(before).written_by_stack(stack));
     // New services can mount volumes that exist already, such as those of a removed stack.
@@ -38,18 +38,18 @@ pub(super) fn plan(draft: &Draft<'_>) -> SavePlan {
     planned.retain(|volume| {
         let is_of_member =
             |old: &WrittenData| old.storage == Storage::Member && old.name == volume.name;
-        matches!(volume.storage, Storage::Node(_)) && !data.iter().any(is_of_member)
+        matches!(volume.storage, Storage::Node { .. }) && !data.iter().any(is_of_member)
     });
     data.extend(planned);
     if data.is_empty() {
-        return SavePlan::default();
+        return None;
     }
     let kept = stack_services(state, stack).filter(|new| !has_new_image(stored(new), new));
-    SavePlan {
+    Some(SavePlan {
         saved: present_deployment(draft),
         data: Vec::from_iter(data),
         kept_images: kept.map(|service| service.spec.name.clone()).collect(),
-    }
+    })
 }
 
 fn has_new_image(stored: Option<&Service>, new: &Service) -> bool {

@@ -6,7 +6,6 @@ use scheduler::NoNode;
 use store::{Kind, State};
 use types::constraint::all_match;
 use types::container_spec::Mount;
-use types::feature_level::{COMPOSE_LEVEL, supports};
 use types::stack::STACK_LABEL;
 use types::stack::volumes::{Derived, is_member_volume};
 use types::volume::allows_many_writers;
@@ -39,10 +38,6 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     };
     for service in services {
         let spec = &service.spec;
-        if let Some(problem) = paths.old_node_problem(service) {
-            draft.problems.push(problem_of(Kind::Service, &spec.name, "Placement", &problem));
-            continue;
-        }
         let stored = draft.before.service(service.id).map(|old| &**old);
         let mounts = spec.task.container.mounts.iter();
         let problem = mounts.filter(|mount| spec.task.is_project_path(mount)).find_map(|mount| {
@@ -141,28 +136,6 @@ struct Paths<'a> {
 }
 
 impl Paths<'_> {
-    /// The constraints and the data of a service leave only nodes of an earlier release.
-    fn old_node_problem(&self, service: &Service) -> Option<String> {
-        let mut nodes: Vec<_> =
-            self.state.nodes().filter(|node| node.description.is_some()).collect();
-        if nodes.iter().all(|node| supports(node, COMPOSE_LEVEL)) {
-            return None;
-        }
-        nodes.retain(|node| all_match(&service.spec.task.placement.constraints, node));
-        if let Some(placement) = self.volumes.placement_of_member(service, None) {
-            nodes.retain(|node| placement.nodes.contains(&node.id));
-        }
-        let old = nodes.iter().find(|node| !supports(node, COMPOSE_LEVEL))?;
-        let has_choice = !service.spec.mode.is_global()
-            && nodes.iter().any(|node| supports(node, COMPOSE_LEVEL));
-        (!has_choice).then(|| {
-            format!(
-                "it needs node {}, which is too old for the rules compose: run `swarmctl upgrade`",
-                old.hostname()
-            )
-        })
-    }
-
     /// A new volume would hide the data of one for a directory inside it or around it.
     fn nesting_problem(&self, mount: &Mount) -> Option<String> {
         let new = &mount.source;

@@ -77,7 +77,7 @@ pub(super) fn select(
 ) -> Result<Option<Target>, Error> {
     let Some(stack) = state.stack_by_name(name) else { return Ok(None) };
     let entries = state.history(ObjectId::Stack(stack.id));
-    // Older daemons record no deployment. The default has the number 0, which matches no entry.
+    // A stored stack can lack a deployment. The default has the number 0, which matches no entry.
     let present = stack.deployment.clone().unwrap_or_default();
     let accepts_present = match goal {
         RollbackGoal::Number(number) => number == present.number,
@@ -227,7 +227,7 @@ fn keep_resumed_services(
     }
 }
 
-/// The target for a stack without a history, which an older daemon has deployed.
+/// The target for a stack that was stored before histories existed.
 fn target_without_history(stack: &Stack) -> Option<Target> {
     Some(Target {
         objects: stack.previous.clone()?,

@@ -33,8 +33,8 @@ pub fn mounts(list_field: &str, mounts: &[Mount]) -> Checked {
     Ok(())
 }
 
-/// Nodes with older daemons would ignore the further options of a tmpfs, so only tasks with
-/// Compose's rules can have them. `exec` and `noexec` are stored apart.
+/// Docker's services lack the further options of a tmpfs, so only tasks with Compose's
+/// rules can have them. `exec` and `noexec` are stored apart.
 pub(super) fn check_tmpfs_options(task: &TaskSpec) -> Checked {
     for (index, mount) in task.container.mounts.iter().enumerate() {
         for option in &mount.tmpfs_options {

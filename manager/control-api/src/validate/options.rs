@@ -24,7 +24,7 @@ pub(super) fn check_runtime_options(spec: &ContainerSpec) -> Checked {
         check_device(&format!("ContainerSpec.Devices[{index}]"), device)?;
     }
     check_each("ContainerSpec.DeviceCgroupRules", &spec.device_cgroup_rules, |rule| rule.value())?;
-    // Services must not use this option, because nodes with older daemons would ignore it.
+    // As in Docker, only local containers have this option.
     if spec.privileges.writable_cgroups {
         let problem = "is not supported for services: remove the security option writable-cgroups";
         return Err(Invalid::new("ContainerSpec.Privileges.WritableCgroups", problem));

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use store::State;
-use types::feature_level::{IMAGE_ORIGIN_LEVEL, supports};
 use types::image::Reference;
 use types::image_copies::{CopyNeed, Holders, ImageCopy, NODE_COPIES_MAX};
 use types::image_tag::Visibility;
@@ -39,8 +38,7 @@ impl CopyPlan {
                 .into_iter()
                 .flat_map(|ring| ring.range(start..).chain(ring.range(..start)))
                 .map(|(_, node)| *node);
-            let can_receive =
-                |node: &&Node| supports(node, IMAGE_ORIGIN_LEVEL) && holders.can_supply(node);
+            let can_receive = |node: &&Node| holders.can_supply(node);
             let mut counted = BTreeSet::new();
             for node in holders.available().chain(with_task.chain(others).filter(can_receive)) {
                 if !scheduler::is_eligible(&spec.placement, node) {

@@ -15,9 +15,9 @@ fn digest() -> String {
     Digest::of(b"web").to_string()
 }
 
-/// A ready worker, except for the properties in `words`: `has` the image, has it `signed`, is too
-/// `old` to keep copies, or is an `arm` machine, which cannot run the image. With `private` or
-/// `public`, it has the image from its registry.
+/// A ready worker, except for the properties in `words`: `has` the image, has it `signed`, or is an
+/// `arm` machine, which cannot run the image. With `private` or `public`, it has
+/// the image from its registry.
 fn node(number: u8, words: &str) -> Node {
     let mut node = testing::node(number.into());
     node.status.addr = Some(Ipv4Addr::new(192, 0, 2, number).into());
@@ -34,7 +34,6 @@ fn node(number: u8, words: &str) -> Node {
             "crowded" => {
                 description.images.resize(types::node::NODE_IMAGES_MAX, NodeImage::default())
             }
-            "old" => description.feature_level = IMAGE_COPIES_LEVEL - 1,
             "arm" => description.platform = Platform::new("linux", "aarch64"),
             "has" | "signed" | "private" | "public" => description.images.push(NodeImage {
                 digests: vec![digest()],
@@ -115,7 +114,7 @@ fn managers_and_enough_workers_keep_an_image() {
         (&["manager has", "has", "has drained", "has"], "kk-k"),
         (&["manager drained", "has", "has", "has"], "dkkk"),
         (&["manager has", "has", "has unknown", ""], "kkk-"),
-        (&["manager has", "old", "arm", "drained"], "k--d"),
+        (&["manager has", "arm", "drained"], "k-d"),
         // No source is available.
         (&["manager", "has down", ""], "-k-"),
         // The other holders download the signature.
@@ -161,7 +160,7 @@ fn a_second_suitable_node_keeps_an_image_that_needs_a_login() {
         (&on_workers, &["manager has", "private", ""], "-kd"),
         (&on_workers, &["private", "has", ""], "kk-"),
         (&on_workers, &["private down", "has", ""], "-kd"),
-        (&on_workers, &["private", "old", "arm", "drained", "down"], "k----"),
+        (&on_workers, &["private", "arm", "drained", "down"], "k---"),
         (&on_workers, &["has", ""], "--"),
         (&with_login, &["has", ""], "kd"),
         (&with_login, &["public", ""], "--"),

@@ -4,7 +4,6 @@
 use store::{Change, Object, State};
 use types::blocked::Blocked;
 use types::endpoint_table::ProtectedNode;
-use types::feature_level::{FIREWALL_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::ADDRESSES_MAX;
 use types::{Cluster, Node, NodeId, Task};
@@ -12,16 +11,10 @@ use types::{Cluster, Node, NodeId, Task};
 use super::Recipients;
 use super::derive::is_attached;
 
-/// Whether a node needs the list. An older one would drop it, and so fail the check of its table.
+/// Whether a node needs the list.
 pub(super) fn is_needed_on(state: &State, id: NodeId) -> bool {
-    is_enabled(state)
-        && state.node(id).is_some_and(|node| supports(node, FIREWALL_LEVEL))
-        && (state.cluster().is_some_and(|cluster| has_blocked_builds(cluster))
-            || state.tasks_on_node(id).any(|task| is_blocked(task)))
-}
-
-fn is_enabled(state: &State) -> bool {
-    state.cluster().is_some_and(|cluster| cluster.feature_level >= FIREWALL_LEVEL)
+    state.cluster().is_some_and(|cluster| has_blocked_builds(cluster))
+        || state.tasks_on_node(id).any(|task| is_blocked(task))
 }
 
 /// Builds are not in the store, so any node may run one as long as such a deployer exists.
@@ -54,7 +47,6 @@ fn without_tasks(state: &State, node: &Node) -> ProtectedNode {
     protected.addresses.extend(node.other_manager_addrs().map(|addr| addr.ip()));
     let Some(description) = &node.description else { return protected };
     let network = &description.network;
-    // Nodes of earlier releases only report the first two lists.
     for reported in [&network.data_path, &network.public_addresses, &network.addresses] {
         protected.addresses.extend(reported.iter().take(ADDRESSES_MAX));
     }
@@ -73,14 +65,9 @@ fn host_ports(task: &Task) -> &[PublishedPort] {
 
 /// The nodes whose list a change of a task or node may affect.
 pub(super) fn affected_by(change: &Change, state: &State) -> Option<Recipients> {
-    if !is_enabled(state) {
-        return None;
-    }
     let versions = [change.old.as_ref(), change.new.as_ref()];
-    let [old_node, new_node] = versions.map(|object| {
-        let node = object?.as_node()?;
-        Some((without_tasks(state, node), supports(node, FIREWALL_LEVEL)))
-    });
+    let [old_node, new_node] =
+        versions.map(|object| Some(without_tasks(state, object?.as_node()?)));
     let tasks = versions.map(|object| object.and_then(Object::as_task));
     let [old_ports, new_ports] = tasks.map(|task| task.map_or(&[][..], host_ports));
     if old_node != new_node || old_ports != new_ports {

@@ -94,7 +94,6 @@ impl World {
         };
         let cluster = Cluster {
             gossip_keys: vec![SecretBytes::new(vec![1; 32])],
-            feature_level: types::FEATURE_LEVEL,
             ..types::testing::cluster()
         };
         world.commit(vec![Action::Create(cluster.into())]);
@@ -165,7 +164,6 @@ fn node(number: u128) -> Node {
                 data_path: vec![format!("192.0.2.{number}").parse().unwrap()],
                 ..NodeNetwork::default()
             },
-            feature_level: types::FEATURE_LEVEL,
             ..NodeDescription::default()
         }),
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },

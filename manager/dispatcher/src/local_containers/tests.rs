@@ -34,11 +34,9 @@ impl Fixture {
                 vni: 4096 + u32::from(number), // Any unique number works.
             }],
         };
-        // The feature level is too low for local containers. Only "closed" is not attachable.
-        let cluster =
-            Cluster { feature_level: LOCAL_CONTAINER_LEVEL - 1, ..types::testing::cluster() };
+        // Only "closed" is not attachable.
         fixture.apply(vec![
-            Action::Create(Object::from(cluster)),
+            Action::Create(Object::from(types::testing::cluster())),
             Action::Create(Object::from(node(NODE, NodeState::Ready))),
             Action::Create(Object::from(network(1, "front", true))),
             Action::Create(Object::from(network(2, "back", true))),
@@ -117,25 +115,12 @@ fn containers_receive_addresses_on_attachable_networks() {
             _ => panic!("{networks:?}: {attached:?}"),
         }
     }
-    let level = fixture.state.cluster().unwrap().feature_level;
-    assert_eq!(level, LOCAL_CONTAINER_LEVEL, "the first container raises the feature level");
     let tasks = fixture.state.tasks().filter(|task| task.is_local());
     let names: BTreeMap<_, _> = tasks.map(|task| (task.id, task.name())).collect();
     assert_eq!(names.len(), 2, "refused containers leave nothing: {names:?}");
     let removal = fixture.state.check_network_removal(NetworkId::from_number(2));
     let (_, problem) = removal.unwrap_err();
     assert!(problem.contains("in use by container db"), "{problem}");
-}
-
-#[test]
-fn managers_of_earlier_versions_prevent_attachments() {
-    let mut fixture = Fixture::new();
-    // A node that has not described itself supports no feature level.
-    let mut manager = node(2, NodeState::Ready);
-    manager.spec.role = types::NodeRole::Manager;
-    fixture.apply(vec![Action::Create(Object::from(manager))]);
-    let problem = fixture.attach(1, &[("front", ANY)]).unwrap_err();
-    assert!(problem.contains("has an earlier version"), "{problem}");
 }
 
 #[test]

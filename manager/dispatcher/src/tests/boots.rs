@@ -31,7 +31,7 @@ async fn leader_ends_the_drain_after_a_reboot() {
     let mut node = stored(&fixture);
     PendingReboot::begin(&mut node.spec, &BootId::new("first").unwrap());
     fixture.propose(vec![Action::Update(node.into())]).await;
-    // Neither a restart of the daemon nor an older daemon shows a reboot.
+    // Neither a restart of the daemon nor a missing boot ID shows a reboot.
     for boot_id in ["first", ""] {
         drop(boot(&mut fixture, boot_id).await.unwrap());
         assert_eq!(stored(&fixture).spec.availability, Availability::Drain);

@@ -145,10 +145,19 @@ impl Agent {
     }
 
     pub(super) async fn register_in_boot(channel: Channel, boot_id: &str) -> Result<Self, Status> {
+        Self::register_at_level(channel, boot_id, types::FEATURE_LEVEL).await
+    }
+
+    pub(super) async fn register_at_level(
+        channel: Channel,
+        boot_id: &str,
+        feature_level: u32,
+    ) -> Result<Self, Status> {
         let (outgoing, queue) = mpsc::channel(16); // Tests only send a few messages at a time.
         let key = seal::OpenKey::generate().unwrap();
+        let hostname = "host".to_owned();
         let description =
-            proto::objects::NodeDescription { hostname: "host".to_owned(), ..Default::default() };
+            proto::objects::NodeDescription { hostname, feature_level, ..Default::default() };
         let register = wire::Register {
             description: Some(description),
             seal_key: key.seal_key().to_bytes(),

@@ -16,8 +16,7 @@ use crate::stops::CONFIRMATION_TIMEOUT;
 const NETWORK: NetworkId = NetworkId::MIN;
 
 /// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. Returns the agents of node 1
-/// (`owner`) and node 2 (`other`), after their first assignments. Older daemons never confirm, so
-/// the dispatcher only waits for an agent after its first [`confirm`].
+/// (`owner`) and node 2 (`other`), after their first assignments.
 async fn two_nodes() -> (Fixture, Agent, Agent) {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
     let network = Network {
@@ -48,13 +47,10 @@ async fn two_nodes() -> (Fixture, Agent, Agent) {
     (fixture, owner, other)
 }
 
-/// Confirms the endpoint table. The response to a later heartbeat shows that this was received.
+/// Confirms the endpoint table.
 async fn confirm(agent: &mut Agent) {
     let applied = agent_message::Message::EndpointsApplied(wire::EndpointsApplied {});
     agent.send(applied).await;
-    agent.heartbeat().await;
-    let is_heartbeat = |message| matches!(message, manager_message::Message::Heartbeat(_));
-    while !is_heartbeat(agent.receive().await.unwrap().expect("the session continues")) {}
 }
 
 async fn stop(fixture: &Fixture, number: u128) {
@@ -64,18 +60,27 @@ async fn stop(fixture: &Fixture, number: u128) {
 }
 
 /// Returns the time until the node receives an update of a task, which here is always its stop.
+/// The node confirms its own endpoint table at once.
 async fn time_until_stop(owner: &mut Agent) -> Duration {
     let start = Instant::now();
     let is_task_update =
         |change: &wire::AssignmentChange| matches!(change.change, Some(Change::UpdateTask(_)));
-    while !owner.assignments().await.changes.iter().any(is_task_update) {}
-    start.elapsed()
+    loop {
+        match owner.receive().await.unwrap().expect("the session continues") {
+            manager_message::Message::ConfirmEndpoints(_) => confirm(owner).await,
+            manager_message::Message::Assignments(set)
+                if set.changes.iter().any(is_task_update) =>
+            {
+                return start.elapsed();
+            }
+            _ => {}
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn stop_waits_until_other_nodes_have_removed_the_task() {
     let (fixture, mut owner, mut other) = two_nodes().await;
-    confirm(&mut other).await;
     stop(&fixture, 1).await;
     let confirmation_delay = Duration::from_secs(2);
     let confirm_late = async {
@@ -96,12 +101,8 @@ async fn stop_waits_until_other_nodes_have_removed_the_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_daemon_delays_no_stop_and_silent_node_only_one() {
-    let (fixture, mut owner, mut other) = two_nodes().await;
-    stop(&fixture, 1).await;
-    let waited = time_until_stop(&mut owner).await;
-    assert_eq!(waited.as_secs(), 0, "node 2 may have an older daemon, which never confirms");
-    confirm(&mut other).await;
+async fn silent_node_delays_only_one_stop() {
+    let (fixture, mut owner, _other) = two_nodes().await;
     stop(&fixture, 2).await;
     let first_wait = time_until_stop(&mut owner).await;
     assert_eq!(first_wait.as_secs(), CONFIRMATION_TIMEOUT.as_secs());
@@ -113,7 +114,6 @@ async fn older_daemon_delays_no_stop_and_silent_node_only_one() {
 #[tokio::test(start_paused = true)]
 async fn stop_does_not_wait_for_a_machine_that_is_gone() {
     let (fixture, mut owner, mut other) = two_nodes().await;
-    confirm(&mut other).await;
     stop(&fixture, 1).await;
     // The node receives the changed endpoint, and disconnects instead of confirming it.
     other.assignments().await;

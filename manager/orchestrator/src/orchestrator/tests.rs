@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use types::TaskState::{Assigned, Failed, Pending, Preparing, Remove, Running, Shutdown};
-use types::feature_level::SERVICE_LABELS_LEVEL;
 
 use super::*;
 use crate::fixture::{Fixture, SERVICE, slot};
@@ -101,24 +100,18 @@ fn planning_is_idempotent() {
 
 #[test]
 fn tasks_store_the_service_labels_that_placeholders_need() {
-    for (level, variable, label_count) in [
-        (SERVICE_LABELS_LEVEL, "A={{.Service.Labels.tier}}", 1),
-        (SERVICE_LABELS_LEVEL - 1, "A={{.Service.Labels.tier}}", 0),
-        (SERVICE_LABELS_LEVEL, "A={{.Service.Name}}", 0),
-    ] {
-        let mut fixture = Fixture::replicated(1, 1).service(|service| {
+    for (variable, label_count) in [("A={{.Service.Labels.tier}}", 1), ("A={{.Service.Name}}", 0)] {
+        let fixture = Fixture::replicated(1, 1).service(|service| {
             service.spec.labels.insert("tier".into(), "db".into());
             Arc::make_mut(&mut service.spec.task).container.env = vec![variable.into()];
         });
-        let cluster = types::Cluster { feature_level: level, ..types::testing::cluster() };
-        fixture.apply(Timestamp::default(), vec![Action::Create(cluster.into())]);
         let plan = fixture.plan_with(&mut resynced(&fixture));
         let actions = plan.transactions.iter().flatten();
         let counts = actions.filter_map(|action| match action {
             Action::Create(Object::Task(task)) => Some(task.service_labels.len()),
             _ => None,
         });
-        assert_eq!(counts.collect::<Vec<_>>(), [label_count], "{level} {variable}");
+        assert_eq!(counts.collect::<Vec<_>>(), [label_count], "{variable}");
     }
 }
 

@@ -80,21 +80,18 @@ fn task_is_not_reinstated_beside_a_writer_that_was_just_assigned() {
 
 #[test]
 fn stand_in_stays_if_an_unreachable_node_returns_without_its_task() {
-    let unreachable = |level| {
+    let unreachable = || {
         Fixture::replicated(1, 2).task(slot(1)).node(1, |node| {
             node.status.state = NodeState::Unknown;
             node.status.is_unreachable = true;
-            node.description.get_or_insert_default().feature_level = level;
         })
     };
     for stand_in in [slot(1).on(2), slot(1).on(2).is(Starting)] {
-        let mut fixture = unreachable(RUNNING_TASKS_LEVEL).task(stand_in);
+        let mut fixture = unreachable().task(stand_in);
         assert!(on_return(&fixture, &[1]).is_empty(), "the task still runs");
         fixture.apply(at(1), on_return(&fixture, &[]));
         assert!(!fixture.state.task(Fixture::task_id(1)).unwrap().is_runnable());
         assert_eq!(fixture.actions(), NO_ACTIONS);
     }
-    assert!(on_return(&unreachable(RUNNING_TASKS_LEVEL), &[]).is_empty(), "no stand-in");
-    let older_node = unreachable(RUNNING_TASKS_LEVEL - 1).task(slot(1).on(2));
-    assert!(on_return(&older_node, &[]).is_empty(), "an older node never lists tasks");
+    assert!(on_return(&unreachable(), &[]).is_empty(), "no stand-in");
 }

@@ -64,25 +64,6 @@ impl Core {
         Ok(Box::pin(responses))
     }
 
-    /// Handles a heartbeat of an older daemon, which sends each one as a separate call.
-    pub(crate) async fn serve_heartbeat(
-        &self,
-        mut request: pb::AppendEntriesRequest,
-    ) -> Result<pb::AppendEntriesResponse, Status> {
-        admit(&self.shared, request.to, request.vote)?;
-        // Older daemons send no factor, because they never extend their timeouts. A factor also
-        // marks the request as a heartbeat.
-        request.timeout_factor = 1;
-        let request = receive_append(request, &self.shared)?;
-        let input = futures::stream::once(async { request });
-        let mut responses = std::pin::pin!(self.raft.stream_append(input));
-        match responses.next().await {
-            Some(Ok(result)) => Ok(append_response(result)),
-            Some(Err(fatal)) => Err(unavailable(fatal)),
-            None => Err(Status::unavailable("consensus has stopped")),
-        }
-    }
-
     pub(crate) async fn serve_vote(
         &self,
         request: pb::VoteRequest,

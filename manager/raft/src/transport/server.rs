@@ -50,13 +50,6 @@ impl raft_server::Raft for GrpcService {
         self.core().serve_append(request.into_inner()).await.map(Response::new)
     }
 
-    async fn heartbeat(
-        &self,
-        request: Request<pb::AppendEntriesRequest>,
-    ) -> GrpcResult<pb::AppendEntriesResponse> {
-        self.core().serve_heartbeat(request.into_inner()).await.map(Response::new)
-    }
-
     async fn vote(&self, request: Request<pb::VoteRequest>) -> GrpcResult<pb::VoteResponse> {
         self.core().serve_vote(request.into_inner(), Ballot::Vote).await.map(Response::new)
     }

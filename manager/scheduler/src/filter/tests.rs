@@ -92,26 +92,6 @@ fn reservations_are_held_until_task_ends() {
 }
 
 #[test]
-fn new_options_need_a_node_that_supports_them() {
-    // The option `init` needs feature level 2. `None` stands for a node without a description.
-    let with_init = spec_with(|spec| spec.container.init = true);
-    for (level, expected_plain, expected_with_init) in [
-        (Some(0), Ok(()), Err(Filter::Version)),
-        (Some(1), Ok(()), Err(Filter::Version)),
-        (Some(2), Ok(()), Ok(())),
-        (None, Ok(()), Err(Filter::Version)),
-    ] {
-        let mut node = node(1);
-        match level {
-            Some(level) => node.description.as_mut().unwrap().feature_level = level,
-            None => node.description = None,
-        }
-        assert_eq!(check(&TaskSpec::default(), &node, &[]), expected_plain, "{level:?}");
-        assert_eq!(check(&with_init, &node, &[]), expected_with_init, "{level:?}");
-    }
-}
-
-#[test]
 fn all_constraints_must_match() {
     let node = labeled_node(1, &[("zone", "a"), ("disk", "ssd")]);
     for (constraints, expected) in [
@@ -195,15 +175,13 @@ fn first_rejecting_filter_is_returned() {
     tasks[0].host_ports.clone_from(&ports);
     let mut unsuitable = node(1);
     unsuitable.spec.availability = Availability::Pause;
-    let level_without_init = 1;
-    unsuitable.description.as_mut().unwrap().feature_level = level_without_init;
     unsuitable.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
     spec.resources.limits.pids = 10;
     unsuitable.description.as_mut().unwrap().missing_controllers = vec![CgroupController::Pids];
     unsuitable.description.as_mut().unwrap().disk = DiskState::Full;
     let mut rejected_by = vec![];
-    // At first, all 10 filters reject the node. Each round removes the cause of one rejection.
-    for _ in 0..10 {
+    // At first, all 9 filters reject the node. Each round removes the cause of one rejection.
+    for _ in 0..9 {
         let filter = check_with_ports(&spec, &ports, &unsuitable, &tasks).unwrap_err();
         rejected_by.push(filter);
         match filter {
@@ -214,7 +192,6 @@ fn first_rejecting_filter_is_returned() {
             Filter::Platform => spec.placement.platforms.clear(),
             Filter::HostPort => ports.clear(),
             Filter::MaxReplicas => spec.placement.max_replicas = 0,
-            Filter::Version => spec.container.init = false,
             Filter::Controller(_) => spec.resources.limits.pids = 0,
             Filter::FullDisk | Filter::ReadOnlyDisk | Filter::UnfitDisk => {
                 unsuitable.description.as_mut().unwrap().disk = DiskState::Usable;
@@ -227,7 +204,7 @@ fn first_rejecting_filter_is_returned() {
 
 #[test]
 fn explanation_is_ordered_by_frequency() {
-    use Filter::{Constraint, MaxReplicas, Platform, Ready, Resource, Version};
+    use Filter::{Constraint, MaxReplicas, Platform, Ready, Resource};
     let explain = |counts: &[(Filter, usize)]| {
         RejectionCounts { counts: counts.iter().copied().collect() }.explain()
     };
@@ -237,29 +214,8 @@ fn explanation_is_ordered_by_frequency() {
         "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"
     );
     assert_eq!(
-        explain(&[(Ready, 2), (Constraint, 2), (Platform, 1), (MaxReplicas, 3), (Version, 1)]),
+        explain(&[(Ready, 2), (Constraint, 2), (Platform, 1), (MaxReplicas, 3)]),
         "no suitable node (max replicas per node limit exceed; 2 nodes not available for new \
-         tasks; scheduling constraints not satisfied on 2 nodes; unsupported platform on 1 node; \
-         1 node needs a newer version)"
+         tasks; scheduling constraints not satisfied on 2 nodes; unsupported platform on 1 node)"
     );
-}
-
-#[test]
-fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
-    let keys = [TrustedKey { scope: "example.com".into(), ..TrustedKey::default() }];
-    for (image, level, expected) in [
-        ("web:1", TRUST_LEVEL - 1, Ok(())),
-        ("example.com/web:1", TRUST_LEVEL - 1, Err(Filter::Version)),
-        ("example.com/web:1", TRUST_LEVEL, Ok(())),
-    ] {
-        let mut spec = TaskSpec::default();
-        let mut node = node(1);
-        spec.container.image = image.into();
-        node.description.get_or_insert_default().feature_level = level;
-        let requirements = Requirements::new(ServiceId::from_number(SERVICE), &spec, &[]);
-        let loads = Loads::default();
-        let checked =
-            requirements.with_trusted_keys(&keys, &spec).check(PlannedNode::new(&node, &loads));
-        assert_eq!(checked, expected, "{image} at level {level}");
-    }
 }

@@ -5,7 +5,6 @@
 //! task uses it when A returns, and A renames it.
 
 use store::State;
-use types::feature_level::{VOLUME_MOVE_LEVEL, supports, unsupporting_manager};
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Task, Timestamp};
 use volumes::{Volumes, named_volumes};
@@ -13,8 +12,8 @@ use volumes::{Volumes, named_volumes};
 use super::phases::tasks_with_volumes;
 
 /// The move to record for a task whose node has an import of a volume that the previous task of its
-/// slot used on another node, the source. `None` if there is no such volume, if the source or a
-/// manager is too old for moves, or for a global service, whose tasks never change their node.
+/// slot used on another node, the source. `None` if there is no such volume, or for a
+/// global service, whose tasks never change their node.
 pub(super) fn import_move(
     state: &State,
     task: &Task,
@@ -30,12 +29,6 @@ pub(super) fn import_move(
     let mut replaced =
         named_volumes(&task.spec).filter_map(|mount| model.replaced_by_import(task, mount));
     let (source, first_volume) = replaced.next()?;
-    let nodes = state.nodes().map(AsRef::as_ref);
-    if !supports(source, VOLUME_MOVE_LEVEL)
-        || unsupporting_manager(nodes, VOLUME_MOVE_LEVEL).is_some()
-    {
-        return None;
-    }
     let same_source = replaced.filter(|(node, _)| node.id == source.id);
     let volumes = same_source.map(|(_, name)| name).chain([first_volume]).collect();
     Some(VolumeMove {

@@ -6,7 +6,6 @@ use std::path::Path;
 use store::State;
 use types::backup::{RestoreKind, Subject, bound_paths, overlap};
 use types::container_spec::clean_path;
-use types::feature_level::{BACKUP_PATHS_LEVEL, supports};
 use types::stack::STACK_LABEL;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{NodeId, Service, Stack, Task};
@@ -17,10 +16,22 @@ use crate::backups::is_ready;
 /// The requested paths of a restore.
 pub(super) struct Paths {
     pub(super) names: BTreeSet<String>,
-    /// The node that has or had them.
-    pub(super) source: Option<NodeId>,
-    /// Whether that node is not ready.
-    pub(super) are_lost: bool,
+    pub(super) holder: Option<Holder>,
+}
+
+/// The node that has or had the paths of a restore.
+#[derive(Clone, Copy)]
+pub(super) enum Holder {
+    Present(NodeId),
+    /// The node is not ready, so the restore brings the paths back elsewhere.
+    Lost(NodeId),
+}
+
+impl Holder {
+    pub(super) fn node(self) -> NodeId {
+        let (Self::Present(node) | Self::Lost(node)) = self;
+        node
+    }
 }
 
 impl Paths {
@@ -51,7 +62,8 @@ impl Paths {
         let are_lost = kind != RestoreKind::Copy && names.iter().any(is_lost);
         names.retain(|path| !are_lost || is_lost(path));
         let source = names.first().and_then(|path| model.path_holder(subject, path));
-        Ok(Self { names, source, are_lost })
+        let holder = source.map(if are_lost { Holder::Lost } else { Holder::Present });
+        Ok(Self { names, holder })
     }
 }
 
@@ -77,7 +89,7 @@ pub(super) fn node_of_neighbors(
     last.map(|moving| moving.to)
 }
 
-/// Fails if the target cannot restore the paths, or if a service could not follow them.
+/// Fails if a service could not follow the paths to the target.
 pub(super) fn check(state: &State, moving: &VolumeMove) -> Result<(), String> {
     let Some(restore) = &moving.restore else { return Ok(()) };
     // The task would still wait for its node, and then find that its volumes have left it.
@@ -89,10 +101,6 @@ pub(super) fn check(state: &State, moving: &VolumeMove) -> Result<(), String> {
     }
     if restore.paths.is_empty() {
         return Ok(());
-    }
-    if !state.node(moving.to).is_some_and(|node| supports(node, BACKUP_PATHS_LEVEL)) {
-        let name = hostname(state, moving.to);
-        return Err(format!("node {name} cannot restore absolute paths: upgrade it"));
     }
     let is_leaving =
         moving.from != moving.to && state.node(moving.from).is_some_and(|source| is_ready(source));

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
-use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
@@ -111,7 +110,6 @@ impl Planner for VolumeMover {
         if has_changed && let Some(cluster) = state.cluster() {
             let mut cluster = Cluster {
                 volume_moves: kept.into_iter().map(Cow::into_owned).chain(imported).collect(),
-                feature_level: cluster.feature_level.max(VOLUME_MOVE_LEVEL),
                 ..Cluster::clone(cluster)
             };
             for moving in &switched {
@@ -318,9 +316,6 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
 pub(super) fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
     let name = hostname(state, id);
     let node = state.node(id).ok_or_else(|| format!("node {name} was removed"))?;
-    if !supports(node, VOLUME_MOVE_LEVEL) {
-        return Err(format!("node {name} now runs an earlier version"));
-    }
     match node.status.state {
         NodeState::Down | NodeState::Disconnected => {
             Err(format!("node {name} is {}", node.status.state))

@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 
 use store::State;
 use types::backup::{Origin, Restore, RestoreKind, RestoredVolume, Subject, overlap};
-use types::feature_level::{BACKUP_LEVEL, RESTORE_ORIGIN_LEVEL, supports};
 use types::node::{Availability, NodeState};
 use types::stack::volumes::Derived;
 use types::volume::restored_name;
@@ -23,7 +22,7 @@ use volumes::{Bond, Volumes, fixed_name, hostname, saved_mounts};
 
 use super::applications::Application;
 use super::migrations;
-use super::paths::{self, Paths, node_of_neighbors, path_users};
+use super::paths::{self, Holder, Paths, node_of_neighbors, path_users};
 use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
 use super::start::{Bundle, best_target, check_room};
 use crate::backups::{is_ready, latest_task};
@@ -66,13 +65,16 @@ pub fn plan_restore(
     let omitted = origin.map(|origin| select_saved(&mut volumes, origin, kind)).transpose()?;
     let holder = |name: &String| Volumes::new(state).holder(subject, name);
     let of_volumes = volumes.first().and_then(|volume| holder(&volume.name));
-    let mut source = of_volumes.or_else(|| holder(first_mounted.as_ref()?)).or(paths.source);
+    let mut source =
+        of_volumes.or_else(|| holder(first_mounted.as_ref()?)).or(paths.holder.map(Holder::node));
     // The backup of another service can have brought back either the volumes or the paths.
-    if paths.are_lost && source != paths.source {
-        volumes.retain(|volume| !application.is_available(&volume.name));
-        source = paths.source;
-    } else if kind != RestoreKind::Copy && paths.source.is_some_and(|node| Some(node) != source) {
-        paths.names.clear();
+    match paths.holder.filter(|holder| Some(holder.node()) != source) {
+        Some(Holder::Lost(node)) => {
+            volumes.retain(|volume| !application.is_available(&volume.name));
+            source = Some(node);
+        }
+        Some(Holder::Present(_)) if kind != RestoreKind::Copy => paths.names.clear(),
+        Some(Holder::Present(_)) | None => {}
     }
     if volumes.is_empty() && paths.names.is_empty() {
         return Err(nothing_to_restore(first_mounted, origin));
@@ -97,7 +99,7 @@ pub fn plan_restore(
     }
     check_not_separated(state, subject, &omitted.unwrap_or_default(), target)?;
     let service_name = service.spec.name.clone();
-    let origin = stored_origin(state, origin, &service_name, target)?;
+    let origin = origin.filter(|origin| is_renamed(origin, &service_name)).cloned();
     let moving = VolumeMove {
         id,
         volumes: names,
@@ -213,23 +215,9 @@ fn check_not_separated(
     Ok(())
 }
 
-/// `None` if no name has changed, so that earlier versions can carry out the restore.
-fn stored_origin(
-    state: &State,
-    origin: Option<&Origin>,
-    service: &str,
-    target: NodeId,
-) -> Result<Option<Origin>, String> {
-    let changed = origin.filter(|origin| {
-        origin.service != service || origin.volumes.iter().any(|(name, saved)| name != saved)
-    });
-    if changed.is_some()
-        && !state.node(target).is_some_and(|node| supports(node, RESTORE_ORIGIN_LEVEL))
-    {
-        let node = hostname(state, target);
-        return Err(format!("node {node} cannot restore under other names: upgrade it"));
-    }
-    Ok(changed.cloned())
+/// Whether a restore gives the service or a volume another name than it has in the snapshot.
+fn is_renamed(origin: &Origin, service: &str) -> bool {
+    origin.service != service || origin.volumes.iter().any(|(name, saved)| name != saved)
 }
 
 /// The volumes of a slot that keep their data when a restore replaces the others.
@@ -275,7 +263,6 @@ fn select_target(
     let is_usable = |node: &Node| {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active
-            && supports(node, BACKUP_LEVEL)
             && types::constraint::all_match(&service.spec.task.placement.constraints, node)
     };
     let own_node = source.and_then(|id| state.node(id)).filter(|node| is_usable(node));

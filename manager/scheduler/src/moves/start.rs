@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use store::State;
 use types::constraint::all_match;
 use types::deployment::Phase;
-use types::feature_level::{BACKUP_LEVEL, VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
 use types::resources::Resources;
@@ -19,7 +18,7 @@ use volumes::{
     name_on, named_volumes, runs_on_one_node,
 };
 
-use crate::filter::{RejectionCounts, Requirements, trusted_keys};
+use crate::filter::{RejectionCounts, Requirements};
 use crate::load::{Loads, PlannedNode};
 use crate::sets::Occupancy;
 
@@ -217,9 +216,6 @@ pub(super) fn check_can_move_volumes(node: &Node) -> Result<(), String> {
     if node.status.state != NodeState::Ready {
         return Err(format!("node {} is {}", node.hostname(), node.status.state));
     }
-    if !supports(node, VOLUME_MOVE_LEVEL) {
-        return Err(format!("node {} needs a newer version", node.hostname()));
-    }
     Ok(())
 }
 
@@ -329,9 +325,6 @@ impl<'s> Bundle<'s> {
     pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
         check_can_move_volumes(node)?;
         let name = node.hostname();
-        if self.source.is_none() && !supports(node, BACKUP_LEVEL) {
-            return Err(format!("node {name} needs a newer version"));
-        }
         if node.spec.availability != Availability::Active {
             return Err(format!("the availability of node {name} is {}", node.spec.availability));
         }
@@ -370,8 +363,7 @@ impl<'s> Bundle<'s> {
             on_source.map(move |task| (*member, &*member.spec.task, &task.host_ports[..]))
         });
         for (service, spec, host_ports) in users.chain(tasks) {
-            let requirements = Requirements::new(service.id, spec, host_ports)
-                .with_trusted_keys(trusted_keys(state), spec);
+            let requirements = Requirements::new(service.id, spec, host_ports);
             if requirements.check(planned).is_err() {
                 let problem = RejectionCounts::of(&requirements, [planned]).explain();
                 return Err(format!(

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use store::{Action, PlanContext, Planner, State, Transaction};
 use types::container_spec::{Mount, MountKind};
-use types::feature_level::VOLUME_MOVE_LEVEL;
 use types::id::OsRandom;
 use types::node::{Availability, NodeImage, NodeState, NodeVolume};
 use types::service::ServiceMode;
@@ -223,14 +222,6 @@ fn move_is_refused_if_a_task_could_not_follow() {
             |world| world.edit_node(2, |node| node.spec.availability = Availability::Drain),
             "is drain",
         ),
-        (
-            |world| {
-                world.edit_node(2, |node| {
-                    node.description.as_mut().unwrap().feature_level = VOLUME_MOVE_LEVEL - 1
-                })
-            },
-            "newer version",
-        ),
         (|world| world.set_volumes(2, &["wal"]), "already has a volume wal"),
         (
             |world| world.edit_service(|service| service.spec.mode = ServiceMode::Global {}),
@@ -404,7 +395,7 @@ fn partial_copy_on_a_downgraded_target_is_no_volume() {
     let mut world = World::new();
     world.start_move_to(2).unwrap();
     world.report(2, MoveStep::Failed);
-    // An older daemon lists the partial copy as a volume.
+    // The partial copy is not needed, even if the node lists it as a volume.
     world.set_volumes(2, &["db"]);
     let target = world.state.node(NodeId::from_number(2)).unwrap();
     assert!(Volumes::new(&world.state).needed_on(target).is_empty());

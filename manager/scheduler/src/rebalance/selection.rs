@@ -13,7 +13,7 @@ use types::rebalance::TaskMove;
 use types::{Node, NodeId, Service, Task, TaskState};
 use volumes::Volumes;
 
-use crate::filter::{Requirements, is_ready, trusted_keys};
+use crate::filter::{Requirements, is_ready};
 use crate::load::{Loads, PlannedNode};
 
 /// Limits the time of [`expected_moves`]. Each round has at most one move per service.
@@ -161,8 +161,7 @@ impl<'s> Movable<'s> {
             if !tried_branches.insert(ranking.preference_values(from)) {
                 continue;
             }
-            let requirements = Requirements::new(task.service_id, spec, &task.host_ports)
-                .with_trusted_keys(trusted_keys(state), spec);
+            let requirements = Requirements::new(task.service_id, spec, &task.host_ports);
             let mut best_rank = ranking.rank(from, from);
             let mut best = from.id;
             for node in state.nodes() {

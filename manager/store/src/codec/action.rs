@@ -3,15 +3,16 @@
 use proto::ConvertError;
 use proto::store as wire;
 use proto::store::action::Action as Wire;
-use types::{TaskId, TaskState, Version};
+use types::{TaskState, Version};
 
-use super::{DecodeError, convert_all, object_from_wire, object_to_wire, parse_id, required};
+use super::{
+    DecodeError, convert_all, migrate, object_from_wire, object_to_wire, parse_id, required,
+};
 use crate::{Action, ObjectId};
 
 /// The encoded version of a removal that applies to any version.
 const ANY_VERSION: u64 = 0;
 
-#[expect(clippy::too_many_lines, reason = "one arm for each action")]
 pub(super) fn action_to_wire(action: &Action) -> wire::Action {
     let encoded = match action {
         Action::Create(object) => Wire::Create(Box::new(object_to_wire(object))),
@@ -61,19 +62,13 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             replicas: *replicas,
             scaling: Some(scaling.into()),
         }),
-        Action::Rollout { service, version, rollout } => {
-            return wire::Action {
-                rollout: Some(wire::ServiceRollout {
-                    service_id: service.to_string(),
-                    version: version.index,
-                    rollout: Some(rollout.into()),
-                }),
-                ..placeholder()
-            };
-        }
+        Action::Rollout { service, version, rollout } => Wire::Rollout(wire::ServiceRollout {
+            service_id: service.to_string(),
+            version: version.index,
+            rollout: Some(rollout.into()),
+        }),
         Action::TagLookup { name, tag } => {
-            let lookup = wire::TagLookup { name: name.clone(), tag: Some(tag.into()) };
-            return wire::Action { tag_lookup: Some(lookup), ..placeholder() };
+            Wire::TagLookup(wire::TagLookup { name: name.clone(), tag: Some(tag.into()) })
         }
         Action::NodeStatus { node, status, description } => {
             Wire::NodeStatus(wire::NodeStatusReport {
@@ -86,23 +81,10 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             Wire::Recover(wire::Recovery { node_id: node.to_string(), member: Some(member.into()) })
         }
     };
-    wire::Action { action: Some(encoded), rollout: None, tag_lookup: None }
-}
-
-/// Older daemons know neither `rollout` nor `tag_lookup`, and fail on an empty action. So they get
-/// one without effect on any task: desired states only rise, and NEW is the lowest.
-fn placeholder() -> wire::Action {
-    action_to_wire(&Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New })
+    wire::Action { action: Some(encoded) }
 }
 
 pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeError> {
-    // With these fields, `action` is only a placeholder for older daemons.
-    if let Some(rollout) = message.rollout {
-        return rollout_from_wire(rollout);
-    }
-    if let Some(wire::TagLookup { name, tag }) = message.tag_lookup {
-        return Ok(Action::TagLookup { name, tag: required("tag", tag)? });
-    }
     Ok(match message.action.ok_or(DecodeError::Missing("action"))? {
         Wire::Create(object) => Action::Create(object_from_wire(*object)?),
         Wire::Update(object) => Action::Update(object_from_wire(*object)?),
@@ -113,10 +95,11 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
                 .map_err(|error| ConvertError::new("id", error.to_string()))?;
             Action::Remove { id, version }
         }
-        Wire::TaskStatus(report) => Action::TaskStatus {
-            task: parse_id("task_id", &report.task_id)?,
-            status: required("status", report.status)?,
-        },
+        Wire::TaskStatus(mut report) => {
+            report.status.iter_mut().for_each(migrate::task_status);
+            let task = parse_id("task_id", &report.task_id)?;
+            Action::TaskStatus { task, status: required("status", report.status)? }
+        }
         Wire::TaskDesired(request) => Action::TaskDesired {
             task: parse_id("task_id", &request.task_id)?,
             desired: u16::try_from(request.desired_state)
@@ -152,6 +135,10 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
             replicas: scale.replicas,
             scaling: required("scaling", scale.scaling)?,
         },
+        Wire::Rollout(rollout) => rollout_from_wire(rollout)?,
+        Wire::TagLookup(wire::TagLookup { name, tag }) => {
+            Action::TagLookup { name, tag: required("tag", tag)? }
+        }
         Wire::NodeStatus(report) => Action::NodeStatus {
             node: parse_id("node_id", &report.node_id)?,
             status: required("status", report.status)?,

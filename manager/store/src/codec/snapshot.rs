@@ -1,7 +1,6 @@
 //! Snapshots of the complete state. Their tasks are encoded and decoded on all cores.
 //!
-//! From the feature level [`SHARED_SPEC_LEVEL`] on, which all managers must support, a task omits
-//! its spec if that is the current one of its service.
+//! A task omits its spec if that is the current one of its service.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,11 +9,11 @@ use prost::Message as _;
 use prost::encoding::{self, DecodeContext, WireType};
 use proto::convert::{decode_task_with_spec, encode_task_without_spec};
 use proto::store as wire;
-use types::feature_level::{SHARED_SPEC_LEVEL, check_support};
+use types::feature_level::check_support;
 use types::{Service, ServiceId, Task, TaskSpec, Version};
 
 use super::history::{decode_history, encode_histories};
-use super::{DecodeError, object_from_wire, object_to_wire, parse_field, parse_id};
+use super::{DecodeError, migrate, object_from_wire, object_to_wire, parse_field, parse_id};
 use crate::cores::in_parts;
 use crate::{RestoreError, State};
 
@@ -47,11 +46,10 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         image_tags: state.image_tags.iter().map(|(name, tag)| (name.clone(), tag.into())).collect(),
     }
     .encode_to_vec();
-    let shares_specs = feature_level >= SHARED_SPEC_LEVEL;
     let mut tasks = state.tasks().peekable();
     while tasks.peek().is_some() {
         let batch: Vec<_> = tasks.by_ref().take(TASKS_AT_ONCE).collect();
-        for encoded in in_parts(&batch, |part| encode_tasks(state, part, shares_specs)) {
+        for encoded in in_parts(&batch, |part| encode_tasks(state, part)) {
             bytes.extend_from_slice(&encoded);
         }
     }
@@ -60,12 +58,12 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 
 /// Encodes a snapshot with only these tasks. It can be appended to another encoded snapshot,
 /// because protobuf merges concatenated messages.
-fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<u8> {
+fn encode_tasks(state: &State, tasks: &[&Arc<Task>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for &task in tasks {
         // The store shares equal specs, so comparing pointers is sufficient.
         let has_same_spec = |service: &Arc<Service>| Arc::ptr_eq(&service.spec.task, &task.spec);
-        let message = if shares_specs && state.service(task.service_id).is_some_and(has_same_spec) {
+        let message = if state.service(task.service_id).is_some_and(has_same_spec) {
             encode_task_without_spec(task)
         } else {
             (&**task).into()
@@ -145,9 +143,11 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
 
 fn decode_tasks(state: &State, objects: &[&[u8]]) -> Result<Vec<Arc<Task>>, DecodeError> {
     let decode = |bytes: &&[u8]| {
-        let Some(wire::object::Object::Task(message)) = wire::Object::decode(*bytes)?.object else {
+        let Some(wire::object::Object::Task(mut message)) = wire::Object::decode(*bytes)?.object
+        else {
             return Err(DecodeError::Missing("task"));
         };
+        message.status.iter_mut().for_each(migrate::task_status);
         let service = state.service(parse_id("service_id", &message.service_id)?);
         let service_spec = service.map(|service| service.spec.task.clone());
         if message.spec.is_none() {

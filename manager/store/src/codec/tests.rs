@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use types::feature_level::SHARED_SPEC_LEVEL;
 use types::node::{Availability, NodeState, NodeStatus};
 use types::{
     Node, NodeId, NodeRole, NodeSpec, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
@@ -187,7 +186,24 @@ proptest! {
     }
 }
 
-/// Decoding and encoding the backups that earlier releases wrote must not lose a field.
+/// The objects of a snapshot in the current format, and each task with its spec.
+fn objects_in(snapshot: &[u8]) -> Vec<wire::object::Object> {
+    use wire::object::Object as Wire;
+    let mut specs = std::collections::BTreeMap::new();
+    let decode = |bytes: Vec<u8>| {
+        let mut object = wire::Object::decode(&*bytes).unwrap().object.unwrap();
+        migrate::object(&mut object);
+        if let Wire::Service(service) = &object {
+            specs.insert(service.id.clone(), service.spec.clone().unwrap().task);
+        } else if let Wire::Task(task) = &mut object {
+            task.spec = task.spec.take().or_else(|| specs[&task.service_id].clone());
+        }
+        object
+    };
+    wire::Snapshot::decode(snapshot).unwrap().objects.into_iter().map(decode).collect()
+}
+
+/// Decoding and encoding the stored backups of all releases must not lose a field.
 #[test]
 fn objects_of_earlier_versions_are_complete() {
     for (release, dir) in stored::copies(&["swarm.backup"]) {
@@ -198,49 +214,44 @@ fn objects_of_earlier_versions_are_complete() {
         // This advances the slice past the header of the backup.
         proto::daemon::BackupHeader::decode_length_delimited(&mut snapshot).unwrap();
         let reencoded = encode_snapshot(&decode_snapshot(snapshot).expect(&release));
-        let objects_in = |bytes: &[u8]| -> Vec<wire::Object> {
-            let encoded = wire::Snapshot::decode(bytes).unwrap().objects;
-            encoded.iter().map(|object| wire::Object::decode(object.as_slice()).unwrap()).collect()
-        };
         assert_eq!(objects_in(snapshot), objects_in(&reencoded), "{release}");
     }
 }
 
 #[test]
 fn large_snapshots_roundtrip_with_and_without_shared_specs() {
-    let mut sizes = vec![];
-    for feature_level in [SHARED_SPEC_LEVEL - 1, SHARED_SPEC_LEVEL] {
-        let cluster = types::Cluster { feature_level, ..types::testing::cluster() };
-        let mut earlier = Arc::new(types::TaskSpec::default());
-        Arc::make_mut(&mut earlier).container.image = "web:0".into();
-        // More than `TASKS_PER_PLAN`, so that several threads are used. The tasks are spread over 7
-        // slots and 5 nodes, and every third has the earlier spec.
-        let tasks = (1..=6_000_u16).map(|number| {
-            let task = types::testing::task(number.into());
-            Object::from(Task {
-                slot: (number % 7).into(),
-                node_id: Some(NodeId::from_number((number % 5).into())),
-                spec: if number % 3 == 0 { earlier.clone() } else { task.spec.clone() },
-                ..task
-            })
-        });
-        let objects = [cluster.into(), service().into()].into_iter().chain(tasks);
-        let transaction =
-            Transaction { now: Timestamp(77), actions: objects.map(Action::Create).collect() };
-        let mut state = State::default();
-        state.apply(Version { index: 1 }, &transaction).unwrap();
-        let bytes = encode_snapshot(&state);
-        let decoded = decode_snapshot(&bytes).unwrap();
-        let service_id = service().id;
-        let node = NodeId::from_number(2);
-        assert!(decoded.objects().eq(state.objects()));
-        assert!(decoded.tasks_of_service(service_id).eq(state.tasks_of_service(service_id)));
-        assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
-        let specs: std::collections::BTreeSet<_> =
-            decoded.tasks().map(|task| Arc::as_ptr(&task.spec)).collect();
-        assert_eq!(specs.len(), 2, "the current and the earlier spec");
-        sizes.push(bytes.len());
-    }
-    let [unshared_size, shared_size] = sizes[..] else { panic!("one size for each level") };
-    assert!(shared_size < unshared_size, "{sizes:?}");
+    let mut earlier = Arc::new(types::TaskSpec::default());
+    Arc::make_mut(&mut earlier).container.image = "web:0".into();
+    // More than `TASKS_PER_PLAN`, so that several threads are used. The tasks are spread over 7
+    // slots and 5 nodes, and every third has the earlier spec.
+    let tasks = (1..=6_000_u16).map(|number| {
+        let task = types::testing::task(number.into());
+        Object::from(Task {
+            slot: (number % 7).into(),
+            node_id: Some(NodeId::from_number((number % 5).into())),
+            spec: if number % 3 == 0 { earlier.clone() } else { task.spec.clone() },
+            ..task
+        })
+    });
+    let objects = [service().into()].into_iter().chain(tasks);
+    let transaction =
+        Transaction { now: Timestamp(77), actions: objects.map(Action::Create).collect() };
+    let mut state = State::default();
+    state.apply(Version { index: 1 }, &transaction).unwrap();
+    let bytes = encode_snapshot(&state);
+    let decoded = decode_snapshot(&bytes).unwrap();
+    let service_id = service().id;
+    let node = NodeId::from_number(2);
+    assert!(decoded.objects().eq(state.objects()));
+    assert!(decoded.tasks_of_service(service_id).eq(state.tasks_of_service(service_id)));
+    assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
+    let specs: std::collections::BTreeSet<_> =
+        decoded.tasks().map(|task| Arc::as_ptr(&task.spec)).collect();
+    assert_eq!(specs.len(), 2, "the current and the earlier spec");
+    let encoded = wire::Snapshot::decode(&*bytes).unwrap().objects;
+    let omits_spec = |bytes: &&Vec<u8>| {
+        let object = wire::Object::decode(bytes.as_slice()).unwrap().object;
+        matches!(object, Some(wire::object::Object::Task(task)) if task.spec.is_none())
+    };
+    assert_eq!(encoded.iter().filter(omits_spec).count(), 4_000);
 }

@@ -14,6 +14,7 @@ use transport::authorize::{Authorize, Authorized, CallerIdentity, Origin, Policy
 use types::EventKind;
 
 use super::Audit;
+use crate::access::level;
 use crate::access::rpcs::{self, NameDecoder, Recording};
 use crate::router::peek;
 
@@ -68,6 +69,11 @@ where
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let Some(origin) = user_origin(&request) else { return self.inner.call(request).boxed() };
+        if proto::changes_cluster(request.uri().path())
+            && let Some(api) = self.audit.control.current_api()
+        {
+            return level::call(&mut self.inner, api, request);
+        }
         // Other RPCs are not recorded at all, or by the service that handles them.
         let row = rpcs::find(request.uri().path());
         let Some(Recording::OnArrival { kind, names }) = row.map(|row| &row.recording) else {

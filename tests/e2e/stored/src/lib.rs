@@ -1,6 +1,6 @@
 //! Helpers for tests of stored formats: they unpack old state, and compare old and new JSON.
 //!
-//! Each archive has the state that an older daemon stored, in one version of the format.
+//! Each archive has the state that an earlier release stored, in one version of the format.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

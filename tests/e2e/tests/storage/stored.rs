@@ -1,4 +1,4 @@
-//! The state that older daemons have stored opens completely. `tests/e2e/stored` has archives of a
+//! The state that earlier releases have stored opens completely. `tests/e2e/stored` has archives of a
 //! small swarm, one per storage format. Each has directories for its nodes (`manager`, `worker`,
 //! `locked`) and a client (`config`), and the old output of commands in `expected`. The literal
 //! names and texts below are those of that swarm. The modules check later feature levels.
@@ -8,6 +8,7 @@
 
 mod level12;
 mod level14;
+mod level15;
 mod level4;
 mod level5;
 
@@ -277,7 +278,7 @@ fn stored_state_of_earlier_versions_opens() {
     let all = stored::archives();
     let is_in_short_run = |archive: &&PathBuf| {
         let name = archive.to_string_lossy();
-        name.contains("8942fe59") || name.contains("103c336c")
+        name.contains("8942fe59") || name.contains("79c27ab3")
     };
     let short_run = all.iter().filter(is_in_short_run).cloned().collect();
     for archive in short_or_long(short_run, all) {

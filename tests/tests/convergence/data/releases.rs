@@ -20,7 +20,9 @@ impl Operator {
         let preview = DeployStack { dry_run: true, ..request.clone() };
         // A refused request names no risk, and so excuses nothing.
         let Ok(plan) = self.call(self.api.deploy_stack(preview)) else { return Ok(()) };
-        self.site.save(&plan.saving);
+        if let Some(saving) = &plan.saving {
+            self.site.save(saving);
+        }
         let Ok(plan) = self.call(self.api.deploy_stack(request)) else { return Ok(()) };
         if let Some(image) = self.file.take_destructive_image() {
             self.site.plan_damage(&before, &self.file.volume(), image)?;

@@ -35,7 +35,7 @@ impl Site {
     /// Saves the volumes of a plan, as `deploy` does.
     pub(super) fn save(&mut self, plan: &SavePlan) {
         for data in &plan.data {
-            if let Storage::Node(node) = data.storage
+            if let Storage::Node { id: node, .. } = data.storage
                 && let Some(machine) = self.machines.get_mut(&node)
                 && machine.is_available(&data.name)
             {

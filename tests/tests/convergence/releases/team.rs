@@ -269,7 +269,6 @@ fn add_deployer(manager: &Manager, api: &ControlApi) -> ControlApi {
     let confinement = Some(Confinement {
         stacks: vec![STACK.to_owned()],
         grants: vec!["image=app".to_owned(), "memory=8g".to_owned()],
-        ..Confinement::default()
     });
     let client = Client {
         name: "ci".to_owned(),

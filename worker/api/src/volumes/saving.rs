@@ -74,8 +74,8 @@ pub struct SaveRequest {
 pub struct SaveReport {
     /// Each saved volume has its size in bytes.
     pub results: BTreeMap<Subject, Result<u64, Omission>>,
-    /// Zero if no container was running.
-    pub pause: Duration,
+    /// `None` if no container was running.
+    pub pause: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,6 +101,10 @@ pub enum Omission {
     WithoutCopy,
     #[error("earlier uploads have not ended")]
     Uploading,
+    #[error("not found on its node")]
+    NotFound,
+    #[error("on other storage")]
+    External,
     #[error("{0}")]
     Failed(String),
 }
@@ -110,8 +114,8 @@ impl From<volume::Error> for Omission {
         match error {
             _ if error.is_disk_full() => Self::NoRoom,
             volume::Error::Busy { reason, .. } => Self::Failed(reason),
-            volume::Error::Unknown(_) => Self::Failed("not found on its node".to_owned()),
-            volume::Error::External(_) => Self::Failed("on other storage".to_owned()),
+            volume::Error::Unknown(_) => Self::NotFound,
+            volume::Error::External(_) => Self::External,
             _ => Self::Failed(chain(&error)),
         }
     }
@@ -295,7 +299,7 @@ impl Save {
                 tracing::warn!(%error, "failed to end the pause of a deployment");
             }
             if !done.is_empty() {
-                self.report.pause = start.elapsed().min(longest);
+                self.report.pause = Some(start.elapsed().min(longest));
             }
         }
         (finished, moment)
@@ -355,7 +359,7 @@ impl Save {
         for job in jobs {
             let subject = job.subject.clone();
             let saved = self.request.saved.clone();
-            let pause = self.report.pause;
+            let pause = self.report.pause.unwrap_or_default();
             if let Err(error) = on_thread(move || job.deliver(saved, moment, pause)).await {
                 tracing::warn!(?subject, error = chain(&error), "failed to keep a saved copy");
                 self.report.results.insert(subject, Err(error.into()));

@@ -52,7 +52,7 @@ impl Reporter {
                 leases.iter().flatten().partition(|lease| lease.duration.is_zero());
             for lease in ended.iter().filter(|lease| !unlimited.contains(&lease.task)) {
                 if let Some(container) = self.container(lease.task).await {
-                    // The shim of an earlier version refuses this, but has no lease either.
+                    // This only fails if the container has ended or its shim hangs.
                     drop(timeout(CALL_TIMEOUT, container.renew_lease(None)).await);
                 }
             }
@@ -94,7 +94,7 @@ impl Reporter {
         for lease in leases {
             let end_ms =
                 start_ms.saturating_add(lease.duration.as_millis().try_into().unwrap_or(u64::MAX));
-            // The shim of an earlier version refuses this. `doctor` shows that its task has no lease.
+            // If this fails, `doctor` shows that the task has no lease.
             if let Some(container) = self.container(lease.task).await
                 && let Ok(Ok(())) = timeout(CALL_TIMEOUT, container.limit_lease(end_ms)).await
             {

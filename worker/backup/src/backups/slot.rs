@@ -48,11 +48,7 @@ pub(super) struct Slot<'a> {
 
 impl<'a> Slot<'a> {
     pub(super) fn new(node: &'a Backups, order: BackupOrder) -> Self {
-        let mut result = order.record.result.clone();
-        if !result.health.checked_at.is_set() {
-            result.health.checked_at = result.pruned_at;
-            result.health.care_due_at = result.pruned_at.plus(types::backup::DAY);
-        }
+        let result = order.record.result.clone();
         Self {
             node,
             order,
@@ -261,7 +257,6 @@ impl<'a> Slot<'a> {
         }
         let mut health = self.result.health.clone();
         self.next = self.job().care(&mut health, occasion).await;
-        self.result.pruned_at = health.checked_at;
         self.result.health = health;
         self.publish();
     }

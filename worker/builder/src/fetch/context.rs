@@ -89,7 +89,7 @@ fn prepare(
     let read_dockerfile = || read(&root, path).or_else(lower_case).ok_or_else(missing);
     let dockerfile = needs_dockerfile.then(read_dockerfile).transpose()?;
     let bytes = read(&root, &format!("{path}{IGNORE_FILE}")).or_else(|| read(&root, IGNORE_FILE));
-    let ignore_text = String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
+    let ignore_text = types::text_file::decode(&bytes.unwrap_or_default()).into_owned();
     let ignore = Ignore::parse(&ignore_text)
         .map_err(|problem| Error::Refused(format!("{IGNORE_FILE}: {problem}")))?;
     remove_ignored(&fetched, &ignore)

@@ -34,7 +34,7 @@ async fn steps_only_run_again_if_their_mounted_files_change() {
     assert_eq!(printed(&node, "echo 2 >lock", dockerfile).await, "2 2");
 }
 
-/// This client lists all files, like those of earlier versions.
+/// This client lists all files, also those that the build does not read.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_only_receives_the_files_that_a_build_reads_and_keeps_them_for_a_day() {
     let Some(node) = Node::new() else { return };

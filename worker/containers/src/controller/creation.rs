@@ -183,7 +183,7 @@ impl Inner {
         let task = self.task();
         let log_dir = container.log_dir();
         blocking(move || {
-            // The mark is missing if an earlier release has created the container.
+            // The mark is missing if the container was stored before marks existed.
             write_origin(&task, &log_dir);
             shared.kept_logs.keep(task.id, &log_dir);
         })

@@ -69,7 +69,7 @@ fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) ->
     let gateway = |is_of_family: fn(&IpAddr) -> bool| gateways.iter().copied().find(is_of_family);
     Addresses {
         endpoint_id,
-        mac_address: interface.mac.map(|byte| format!("{byte:02x}")).join(":"),
+        mac_address: types::network::mac_text(&interface.mac),
         ipv4_address: text_or_empty(interface.ipv4()),
         ipv4_prefix_length: prefix_length(interface, IpAddr::is_ipv4),
         gateway: text_or_empty(gateway(IpAddr::is_ipv4)),

@@ -4,7 +4,7 @@
 //! variables, and programs that prepare it. Images cannot contain or select such descriptions.
 
 mod description;
-mod yaml;
+mod value;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -107,9 +107,8 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
                 continue;
             }
             let file_name = path.display().to_string();
-            let text =
-                std::fs::read_to_string(&path).map_err(|error| device_error(&file_name, error))?;
-            let description = Description::parse(&text);
+            let bytes = std::fs::read(&path).map_err(|error| device_error(&file_name, error))?;
+            let description = Description::parse(&types::text_file::decode(&bytes));
             descriptions.push(description.map_err(|error| device_error(&file_name, error))?);
         }
     }

@@ -293,12 +293,8 @@ fn check_name(name: &str) -> Result<()> {
 
 /// Parses a unicast MAC address, such as `02:42:ac:11:00:02`.
 fn parse_mac(text: &str) -> Result<Mac> {
-    let bytes: Option<Vec<u8>> = text
-        .split([':', '-'])
-        .map(|byte| if byte.len() == 2 { u8::from_str_radix(byte, 16).ok() } else { None })
-        .collect();
     // The lowest bit of the first byte marks multicast addresses. All zeros are no address.
-    match bytes.and_then(|bytes| Mac::try_from(bytes).ok()) {
+    match types::network::parse_mac(text) {
         Some(mac) if mac[0] & 1 == 0 && mac != [0; 6] => Ok(mac),
         Some(_) | None => {
             invalid(format!("{text:?} is not a valid MAC address: use one like 02:42:ac:11:00:02"))

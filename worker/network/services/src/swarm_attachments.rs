@@ -90,7 +90,7 @@ impl SwarmAttachments {
             Some(response) => response.problem,
             None => format!(
                 "no manager has attached the container to its networks within {} s: check \
-                 `swarmctl info`, and upgrade managers of earlier versions",
+                 `swarmctl info`",
                 MANAGERS_TIMEOUT.as_secs()
             ),
         };

@@ -13,6 +13,7 @@ use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, OpenTreeFlags, fsconfig_create, fsconfig_set_flag,
     fsmount, fsopen, open_tree,
 };
+use this_process::mounts::{self, Mount};
 
 use super::{open_dir, read_file, write_file};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -98,7 +99,8 @@ impl Hierarchies {
     pub(crate) fn detect() -> Result<Self> {
         let read = |path: &str| std::fs::read_to_string(path).during(Step::FindCgroups, path);
         let v1_hierarchies = parse_v1_hierarchies(&read("/proc/self/cgroup")?);
-        let mounts = parse_mounts(&read("/proc/self/mountinfo")?, &v1_hierarchies);
+        let table = mounts::read(mounts::TABLE).during(Step::FindCgroups, mounts::TABLE)?;
+        let mounts = cgroup_mounts(table, &v1_hierarchies);
         match Self::of_mounts(&mounts, is_visible) {
             Some(found) => Ok(found),
             None => Self::detached(&v1_hierarchies),
@@ -351,22 +353,18 @@ struct CgroupMount {
     controllers: Vec<String>,
 }
 
-/// The cgroup file systems in a `/proc/PID/mountinfo`. Format: proc(5).
+/// The cgroup file systems in a mount table.
 ///
 /// The options of a version 1 mount contain its controllers, but also others, such as `seclabel`
 /// with SELinux. Therefore only the controllers in `v1_hierarchies` count.
-fn parse_mounts(mountinfo: &str, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMount> {
-    let parse_line = |line: &str| -> Option<CgroupMount> {
-        let (mount, file_system) = line.split_once(" - ")?;
-        // A line is `ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS`.
-        let point = unescape_mountinfo(mount.split(' ').nth(4)?);
-        let mut fields = file_system.split(' ');
-        let version = match fields.next()? {
+fn cgroup_mounts(table: Vec<Mount>, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMount> {
+    let of_cgroups = |mount: Mount| -> Option<CgroupMount> {
+        let version = match mount.file_system.as_str() {
             "cgroup" => Version::V1,
             "cgroup2" => Version::V2,
             _ => return None,
         };
-        let options: Vec<&str> = fields.nth(1)?.split(',').collect();
+        let options: Vec<&str> = mount.options.split(',').collect();
         let is_mounted_here = |controllers: &&Vec<String>| {
             controllers.iter().all(|name| options.contains(&name.as_str()))
         };
@@ -374,9 +372,9 @@ fn parse_mounts(mountinfo: &str, v1_hierarchies: &[Vec<String>]) -> Vec<CgroupMo
             Version::V1 => v1_hierarchies.iter().find(is_mounted_here).cloned().unwrap_or_default(),
             Version::V2 => Vec::new(),
         };
-        Some(CgroupMount { version, point: point.into(), controllers })
+        Some(CgroupMount { version, point: mount.point, controllers })
     };
-    mountinfo.lines().filter_map(parse_line).collect()
+    table.into_iter().filter_map(of_cgroups).collect()
 }
 
 /// The controllers of each version 1 hierarchy in a `/proc/PID/cgroup`. Format: cgroups(7).
@@ -389,21 +387,6 @@ fn parse_v1_hierarchies(cgroup: &str) -> Vec<Vec<String>> {
         .map(|names| names.split(',').filter(is_controller).map(String::from).collect())
         .filter(|controllers: &Vec<String>| !controllers.is_empty())
         .collect()
-}
-
-/// Decodes the escapes in a field of `mountinfo`: a backslash and three octal digits.
-pub(crate) fn unescape_mountinfo(field: &str) -> String {
-    const DIGITS: usize = 3;
-    let mut text = String::with_capacity(field.len());
-    let mut rest = field;
-    while let Some((before, after)) = rest.split_once('\\') {
-        text.push_str(before);
-        let code = after.get(..DIGITS).and_then(|octal| u8::from_str_radix(octal, 8).ok());
-        let escaped = code.filter(u8::is_ascii).map(char::from);
-        text.push(escaped.unwrap_or('\\'));
-        rest = if escaped.is_some() { &after[DIGITS..] } else { after };
-    }
-    text + rest
 }
 
 /// Whether the mount point is not covered by another mount.
@@ -432,7 +415,7 @@ mod tests {
 ";
 
     fn mounts() -> Vec<CgroupMount> {
-        parse_mounts(HYBRID_MOUNTINFO, &parse_v1_hierarchies(PROC_CGROUP))
+        cgroup_mounts(mounts::parse(HYBRID_MOUNTINFO), &parse_v1_hierarchies(PROC_CGROUP))
     }
 
     #[test]
@@ -460,14 +443,5 @@ mod tests {
         let hierarchies = parse_v1_hierarchies(PROC_CGROUP);
         let names: Vec<String> = hierarchies.iter().map(|list| list.join("+")).collect();
         assert_eq!(names, ["memory", "net_cls", "cpu+cpuacct"]);
-    }
-
-    #[test]
-    fn mountinfo_escapes_are_decoded() {
-        for (field, text) in
-            [(r"/a\040b", "/a b"), (r"/a\134b", r"/a\b"), (r"/a\", r"/a\"), (r"/ä\9", r"/ä\9")]
-        {
-            assert_eq!(unescape_mountinfo(field), text);
-        }
     }
 }

@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use background::blocking;
 use files::failed_to;
 
 use super::connection::{Connection, is_gone};
 use super::exec::{ExecProcess, NewStreams};
 use super::network::ContainerNetwork;
-use super::shared::{Shared, blocking};
+use super::shared::Shared;
 use super::{Error, reap};
 use crate::cgroup::{Cgroup, FreezerState};
-use crate::control::{Phase, Reply, Request, STREAMS_PROTOCOL_VERSION};
+use crate::control::{Phase, Reply, Request, UNKNOWN_REQUEST};
 use crate::error::RuntimeError;
 use crate::files::FileMounts;
 use crate::spec::{ExecSpec, Resources};
@@ -315,9 +316,6 @@ impl Container {
         request: &Request,
         streams: &[BorrowedFd<'_>],
     ) -> Result<(Connection, Reply), Error> {
-        if self.read_state()?.is_some_and(|state| state.protocol < STREAMS_PROTOCOL_VERSION) {
-            return Err(Error::EarlierVersion(self.inner.id.clone()));
-        }
         let sent = async {
             let mut connection = Connection::open(&self.inner.dir).await?;
             connection.send_with_descriptors(request, streams).await?;
@@ -472,6 +470,9 @@ impl Container {
         // `ESRCH` means that the init process has exited before the shim has noticed it.
         if fault.step == crate::Step::Exec && fault.errno == Some(libc::ESRCH) {
             return self.ended();
+        }
+        if fault.step == crate::Step::Shim && fault.subject == UNKNOWN_REQUEST {
+            return Error::EarlierVersion(self.inner.id.clone());
         }
         Error::of_container(self.id(), fault)
     }

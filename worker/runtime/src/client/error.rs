@@ -33,7 +33,7 @@ pub enum Error {
     Exists(String),
     #[error("container {0} has ended")]
     Ended(String),
-    /// The shim of the container comes from an older release, which does not support the request.
+    /// The shim of the container does not know the request.
     #[error(
         "container {0} was started by an earlier version of swarmd: replace its task, for example with \
          `swarmctl service update --force`"

@@ -27,7 +27,7 @@ const KILLED_EXIT_CODE: i32 = 137;
 /// receives SIGHUP if this is dropped, or the container's own program after an attach.
 #[derive(Debug)]
 pub struct ExecProcess {
-    /// PID on the host of a spawned program. The shim of an earlier release does not report it.
+    /// PID on the host of a spawned program. `None` after an attach.
     pub pid: Option<i32>,
     connection: Connection,
     input: Input,

@@ -137,13 +137,8 @@ impl FileTransfer {
         Err(self.failed(error))
     }
 
-    /// Converts an error. `EarlierVersion` has its own variant, whose message gives the remedy.
     fn failed(&self, source: FileError) -> Error {
-        let id = self.container_id.clone();
-        match source {
-            FileError::EarlierVersion => Error::EarlierVersion(id),
-            source => Error::Files { id, source },
-        }
+        Error::Files { id: self.container_id.clone(), source }
     }
 }
 

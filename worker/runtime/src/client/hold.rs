@@ -2,8 +2,8 @@
 //! hold ends by itself if the daemon dies.
 //!
 //! During a hold, the daemon touches the *marker*, a file in the container's directory, every
-//! second. If it is unchanged for 10 seconds, the shim removes it and unpauses the container. Shims
-//! of older releases do not, so the next daemon also releases holds when it starts.
+//! second. If it is unchanged for 10 seconds, the shim removes it and unpauses the container. A
+//! daemon that starts before that time releases the holds at once.
 //!
 //! ```text
 //! hold          creates the marker, sends a request so the shim notices it, freezes the cgroup

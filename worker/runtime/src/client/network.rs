@@ -3,12 +3,12 @@
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 
+use background::blocking;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 use tokio::io::unix::AsyncFd;
 
-use super::shared::blocking;
 use crate::state::Process;
 use crate::syscall;
 

@@ -3,10 +3,10 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use background::blocking;
 use tokio::io::unix::AsyncFd;
 
 use super::container::Container;
-use super::shared::blocking;
 use crate::cgroup::Cgroup;
 use crate::syscall;
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use background::blocking;
 use fd_socket::ProgramSource;
 use files::failed_to;
 use parking_lot::Mutex;
@@ -18,7 +19,7 @@ use types::memory::NodeMemory;
 use super::connection::Connection;
 use super::container::Container;
 use super::program::ShimProgram;
-use super::shared::{Shared, blocking};
+use super::shared::Shared;
 use super::statistics::ContainerStatistics;
 use super::trash::Trash;
 use super::{Error, hold, reap, selinux, statistics, user_namespaces};

@@ -69,17 +69,3 @@ impl Shared {
         Ok(all)
     }
 }
-
-/// Runs blocking work outside of async threads.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // The box keeps the compiler from instantiating `spawn_blocking` again for each closure.
-    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
-    match tokio::task::spawn_blocking(work).await {
-        Ok(value) => value,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // Tokio only cancels blocking work when it shuts down, and drops the caller first.
-            Err(_) => std::future::pending().await,
-        },
-    }
-}

@@ -153,9 +153,10 @@ pub(crate) fn lock_files(
     })
 }
 
-/// Reads the description of the container's files. Shims of earlier releases wrote none.
+/// Reads the description of the container's files.
 fn read_stored_files() -> Result<StoredFiles> {
-    state::read(Path::new("."), STORED_FILES_FILE)?.ok_or(FileError::EarlierVersion)
+    let stored = state::read(Path::new("."), STORED_FILES_FILE)?;
+    stored.ok_or_else(|| FileError::Failed(format!("its {STORED_FILES_FILE} is missing")))
 }
 
 /// The files of a container without its mounts. Changes of a running container may be missing.

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::PathBuf;
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstatvfs, openat2, statx};
 use rustix::io::Errno;
@@ -17,9 +16,9 @@ use rustix::mount::{
     MountAttrFlags, MountFlags, MountPropagationFlags, mount_change, mount_remount,
 };
 use rustix::process::fchdir;
+use this_process::mounts::{self, Mount};
 
 use super::mount::{NewMount, attach};
-use crate::cgroup::unescape_mountinfo;
 use crate::container_root::Leaf;
 use crate::syscall::{MountAttributes, Scope, mount_setattr};
 
@@ -125,12 +124,8 @@ fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
 /// if another mount covers it. Otherwise this fails, because a running container could have hidden
 /// the mount by renaming a directory.
 fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
-    let mountinfo = std::fs::read("self/mountinfo")?;
-    let table: BTreeMap<u64, MountEntry> = String::from_utf8_lossy(&mountinfo)
-        .lines()
-        .filter_map(parse_mount)
-        .map(|entry| (entry.id, entry))
-        .collect();
+    let table: BTreeMap<u64, Mount> =
+        mounts::read("self/mountinfo")?.into_iter().map(|entry| (entry.id, entry)).collect();
     let ancestors = |id: u64| -> Vec<u64> {
         let parent = |id: &u64| table.get(id).map(|entry| entry.parent_id);
         // The limit ends a cycle, such as a root mount that is its own parent.
@@ -138,7 +133,7 @@ fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
     };
     let below: Vec<_> =
         table.values().filter(|entry| ancestors(entry.id).contains(&top_id)).collect();
-    for MountEntry { id, path, .. } in below.iter().copied() {
+    for Mount { id, point: path, .. } in below.iter().copied() {
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let found = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
         if let Ok(mount) = found
@@ -151,26 +146,13 @@ fn restrict_below(top_id: u64, added: u64) -> io::Result<()> {
         let ancestor_ids = ancestors(*id);
         let mut others = below.iter().filter(|other| other.id != *id);
         let is_covered =
-            others.any(|other| !ancestor_ids.contains(&other.id) && path.starts_with(&other.path));
+            others.any(|other| !ancestor_ids.contains(&other.id) && path.starts_with(&other.point));
         if !is_covered {
             let path = path.display();
             return Err(io::Error::other(format!("failed to write-protect the mount at {path}")));
         }
     }
     Ok(())
-}
-
-struct MountEntry {
-    id: u64,
-    parent_id: u64,
-    path: PathBuf,
-}
-
-fn parse_mount(line: &str) -> Option<MountEntry> {
-    let fields: Vec<&str> = line.split(' ').collect();
-    let [id, parent_id, _device, _root, point, ..] = fields[..] else { return None };
-    let path = unescape_mountinfo(point).into();
-    Some(MountEntry { id: id.parse().ok()?, parent_id: parent_id.parse().ok()?, path })
 }
 
 fn mount_id(file: &OwnedFd) -> rustix::io::Result<u64> {

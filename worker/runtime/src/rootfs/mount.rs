@@ -8,6 +8,7 @@ use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create,
     fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, move_mount, open_tree,
 };
+use this_process::mounts;
 
 use super::RESTRICTED;
 use super::attributes::{DetachedMount, adding, change_attached, write_protection};
@@ -223,10 +224,8 @@ fn open_bind(
 fn is_shared(path: &Path) -> std::io::Result<bool> {
     let handle = openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let fdinfo = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", handle.as_raw_fd()))?;
-    let id = fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let mount = mounts.lines().find(|line| line.split(' ').next() == id);
-    Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
+    let id = fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
+    Ok(mounts::read(mounts::TABLE)?.iter().any(|mount| Some(mount.id) == id && mount.is_shared))
 }
 
 /// Rejects a target whose text is invalid, before a volume is filled for it. Where the target leads

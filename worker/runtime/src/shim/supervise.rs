@@ -21,7 +21,7 @@ use super::hold::HoldWatch;
 use super::launch::{InitProcess, Launched, read_message};
 use super::output::{Buffers, Output};
 use crate::cgroup::{Cgroup, FreezerState};
-use crate::control::{PROTOCOL, Phase, Reply, Request};
+use crate::control::{PROTOCOL, Phase, Reply, Request, UNKNOWN_REQUEST};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::init::{Message, START};
 use crate::log::{OutputLog, Stream};
@@ -297,7 +297,7 @@ impl Supervisor {
                 let reason = format!(
                     "this container was started by an earlier version (protocol {PROTOCOL})"
                 );
-                Err(RuntimeError::refuse(Step::Shim, "request", reason))
+                Err(RuntimeError::refuse(Step::Shim, UNKNOWN_REQUEST, reason))
             }
         }
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{CapabilityChanges, RuntimeSpec};
 
 /// A program for a running container. It runs like the container's own program, except for these
-/// changes. Absent texts are empty, because shims of earlier releases share this format.
+/// changes. Absent texts are empty, because running shims fix this format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecSpec {

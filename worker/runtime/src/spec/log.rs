@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use types::log_driver::{LogFiles, SyslogFormat, SyslogTls};
 
-/// Options for writing a container's logs. Shims of earlier releases share this format, in which
+/// Options for writing a container's logs. Running shims fix this format, in which
 /// zero and empty texts stand for absent values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -306,12 +306,6 @@ fn is_running(arguments: &str) -> bool {
 async fn refused_requests_name_their_reason() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    // Older shims did not write this file. Without it, reading works, but listing changes fails.
-    std::fs::remove_file(host.options.state_dir.join("c/files.json")).unwrap();
-    let found = receive(&container, &read_from("/etc/passwd")).await;
-    assert!(found.is_ok(), "{found:?}");
-    let error = receive(&container, &FileRequest::Changes).await.unwrap_err();
-    assert!(matches!(error, Error::EarlierVersion(_)), "{error}");
     for (path, expected) in [("/none", "no such file"), ("/proc/version", "belongs to the kernel")]
     {
         let refused = refusal(receive(&container, &read_from(path)).await.map(drop));

@@ -7,13 +7,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use runtime::control::{PROTOCOL, Phase};
+use runtime::control::{PROTOCOL, Phase, UNKNOWN_REQUEST};
 use runtime::log::{Follower, Reader, Start, Stream};
-use runtime::spec::ExecSpec;
 use runtime::state::{ContainerProcesses, Process, SOCKET_FILE, STATE_FILE};
-use runtime::{Container, ProgramSource, Runtime, Step};
+use runtime::{Container, Runtime, Step};
 use rustix::process::{Pid, Signal, kill_process};
-use test_machine::{TIMEOUT, until, with_timeout};
+use test_machine::{until, with_timeout};
 
 use crate::exit::{stop, until_up};
 use crate::harness::{Host, read_log, rerun_with_mounts};
@@ -67,45 +66,6 @@ async fn containers_survive_their_daemon() {
     assert!(with_timeout(next_daemon.attach("none")).await.unwrap().is_none());
 }
 
-/// An upgrade: the current runtime controls containers of the released shims in `tests/data`.
-#[tokio::test]
-async fn containers_of_earlier_versions_are_controlled() {
-    for (protocol, compressed) in [
-        (1, &include_bytes!("../data/swarm-shim-1.xz")[..]),
-        (2, &include_bytes!("../data/swarm-shim-2.xz")[..]),
-    ] {
-        let Some(mut host) = Host::new() else { return };
-        let current_options = host.options.clone();
-        let program = current_options.state_dir.with_extension("shim");
-        let mut file = std::fs::File::create(&program).unwrap();
-        let allow_multiple_streams = true;
-        let mut decoder = lzma_rust2::XzReader::new(compressed, allow_multiple_streams);
-        std::io::copy(&mut decoder, &mut file).unwrap();
-        drop(file);
-        std::fs::set_permissions(&program, Permissions::from_mode(0o700)).unwrap();
-        host.options.shim = ProgramSource::Path(program);
-        host.runtime = Runtime::new(host.options.clone()).unwrap();
-        drop(host.start("c", &host.sh(EXIT_4_ON_SIGTERM)).await);
-        assert_eq!(stored_processes(&host, "c").protocol, protocol);
-
-        host.runtime = Runtime::new(current_options).unwrap();
-        let container = find(&host.runtime, "c").await;
-        assert_eq!(container.phase().await.unwrap(), Phase::Running);
-        let echo = ["echo".to_owned(), "here".to_owned()];
-        assert_eq!(container.exec(&echo, TIMEOUT).await.unwrap().output, "here\n");
-        // These shims support neither streamed programs nor attached clients.
-        let spawned = container.spawn(&ExecSpec::default()).await;
-        let has_input = true;
-        for refused in [spawned, container.attach(has_input).await] {
-            let error = refused.unwrap_err().to_string();
-            assert!(error.contains("by an earlier version of swarmd"), "{error}");
-        }
-        until_up(&container).await;
-        assert_eq!(stop(&container).await.code, 4);
-        with_timeout(container.remove()).await.unwrap();
-    }
-}
-
 #[tokio::test]
 async fn unknown_request_fails_without_closing_the_connection() {
     let Some(host) = Host::new() else { return };
@@ -118,7 +78,7 @@ async fn unknown_request_fails_without_closing_the_connection() {
     stream.write_all(requests).unwrap();
     let mut replies = BufReader::new(stream).lines().map(Result::unwrap);
     let failed = replies.next().unwrap();
-    assert!(failed.contains("started by an earlier version"), "{failed}");
+    assert!(failed.contains(&format!("\"subject\":\"{UNKNOWN_REQUEST}\"")), "{failed}");
     let state = replies.next().unwrap();
     assert!(state.contains("running"), "{state}");
     container.kill().await.unwrap();

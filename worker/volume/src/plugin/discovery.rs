@@ -108,9 +108,10 @@ pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, Str
     let spec_path = specs
         .find(|path| path.is_file())
         .ok_or_else(|| format!("it is not installed: no {}", usual.display()))?;
-    std::fs::read(&spec_path)
+    std::fs::File::open(&spec_path)
+        .and_then(types::text_file::read)
         .map_err(|error| error.to_string())
-        .and_then(|bytes| socket_in(&types::text_file::decode(&bytes)?))
+        .and_then(|spec| socket_in(&spec))
         .map_err(|problem| format!("{}: {problem}", spec_path.display()))
 }
 

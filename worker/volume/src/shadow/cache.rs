@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use super::Mirror;
 use super::space::{Space, Usage};
 use crate::room::poll;
-use crate::volume::hexadecimal;
 use crate::{Error, VolumeStore};
 
 /// The time in which a backup must return a recalled shadow.
@@ -299,7 +298,7 @@ impl VolumeStore {
 #[must_use]
 pub fn shadow_name(name: &str) -> String {
     if name.starts_with('/') {
-        format!("@{}", hexadecimal(&Sha256::digest(name)))
+        format!("@{}", hex::encode(Sha256::digest(name)))
     } else {
         name.to_owned()
     }

@@ -46,8 +46,6 @@ pub(super) struct RemoteClient {
     shells: Shells,
     /// Whether the client can look up the results of steps that the cache of this node lacks.
     can_find_steps: bool,
-    /// Whether the client can list a part of a context. Those of version 0.4 list all of it.
-    can_list_paths: bool,
 }
 
 /// The kind of an unanswered request, with the channel for its answer.
@@ -74,7 +72,6 @@ impl RemoteClient {
             agents: SshAgents::default(),
             shells,
             can_find_steps: start.asks_for_steps,
-            can_list_paths: start.lists_paths,
         }
     }
 
@@ -187,13 +184,8 @@ impl Client for RemoteClient {
         let (done, listing) = oneshot::channel();
         let pending = PendingRequest::Listing { listing: Listing::default(), path_bytes: 0, done };
         let context = context.to_owned();
-        let request = if self.can_list_paths {
-            let paths = paths.iter().cloned().map(convert::path_to_wire).collect();
-            Response::ListPaths(wire::ListPaths { context, paths })
-        } else {
-            Response::List(context)
-        };
-        self.request(request, pending).await;
+        let paths = paths.iter().cloned().map(convert::path_to_wire).collect();
+        self.request(Response::ListPaths(wire::ListPaths { context, paths }), pending).await;
         listing.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
 

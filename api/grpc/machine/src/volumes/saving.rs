@@ -24,7 +24,7 @@ pub(super) async fn save(
     };
     let report = api.save(request).await.map_err(status::of)?;
     let mut response = SaveVolumesResponse {
-        pause_nanos: report.pause.as_nanos().try_into().unwrap_or(u64::MAX),
+        pause_nanos: report.pause.unwrap_or_default().as_nanos().try_into().unwrap_or(u64::MAX),
         ..SaveVolumesResponse::default()
     };
     for (subject, result) in report.results {

@@ -63,7 +63,7 @@ impl ContainerDocument {
             }
         }
         if let Some(first) = spec.networks.first().filter(|first| !first.mac_address.is_empty()) {
-            // Older clients only know the MAC address of the first network.
+            // Clients of old API versions only know the MAC address of the first network.
             self.requested.insert("MacAddress".to_owned(), first.mac_address.as_str().into());
         }
         self.add_links(spec);

@@ -92,7 +92,7 @@ impl ContainerDocument {
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
                 // Docker shows `z` (shared) for volumes. Containers of `swarmctl`, for which no
-                // request is recorded, keep the empty mode that earlier releases show.
+                // request is recorded, have the empty mode.
                 Some(&"") if mount.kind == "volume" && !self.requested.is_empty() => "z".to_owned(),
                 Some(mode) => (*mode).to_owned(),
                 None => String::new(),

@@ -1,10 +1,11 @@
 //! The settings that a container requests on a network.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use types::Labels;
 use types::local::NetworkEndpoint;
+use types::network::{endpoint_mac, mac_text};
 
 use crate::is_default;
 
@@ -47,17 +48,13 @@ impl From<&NetworkEndpoint> for EndpointIpam {
     }
 }
 
-/// The MAC address that a node derives from an IP address.
-fn default_mac(address: Ipv4Addr) -> String {
-    format!("02:42:{}", address.octets().map(|octet| format!("{octet:02x}")).join(":"))
-}
-
 impl EndpointSettings {
     /// The requested MAC address. A client that recreates a container also copies the default one.
     /// That is ignored, because it would collide with the next container with this IP address.
     fn requested_mac(&self) -> Option<String> {
         let requested = self.mac_address.to_ascii_lowercase();
-        let default = self.assigned_address.parse().ok().map(default_mac);
+        let default =
+            self.assigned_address.parse().ok().map(|ip| mac_text(&endpoint_mac(IpAddr::V4(ip))));
         (default.as_ref() != Some(&requested)).then_some(requested)
     }
 

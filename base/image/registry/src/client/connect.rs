@@ -216,7 +216,7 @@ impl Connector {
     ) -> Result<Box<dyn Io>, Failure> {
         let (mut stream, forwarder) = self.open(reach, target).await?;
         if let Some(proxy) = forwarder {
-            proxy.tunnel(&mut stream, target).await?;
+            stream = proxy.tunnel(stream, target).await?;
         }
         start_tls(stream, &target.host, tls, skip_verify).await
     }
@@ -237,7 +237,7 @@ impl Connector {
         let failed = |failure: Failure| failure.of_proxy(&proxy.origin);
         let ips = resolve(&proxy.origin.host).await.map_err(failed)?;
         let dialed = background::dial(&ips, proxy.origin.port).await;
-        let mut stream: Box<dyn Io> = Box::new(dialed.map_err(|error| failed(error.into()))?);
+        let stream: Box<dyn Io> = Box::new(dialed.map_err(|error| failed(error.into()))?);
         match proxy.protocol {
             Protocol::Http => Ok((stream, Some(proxy.clone()))),
             Protocol::Https => {
@@ -247,10 +247,7 @@ impl Connector {
                     start_tls(stream, &proxy.origin.host, &self.system_tls, skip_verify);
                 Ok((handshake.await.map_err(failed)?, Some(proxy.clone())))
             }
-            Protocol::Socks5 => {
-                proxy.tunnel(&mut stream, target).await?;
-                Ok((stream, None))
-            }
+            Protocol::Socks5 => Ok((proxy.tunnel(stream, target).await?, None)),
         }
     }
 }

@@ -1,13 +1,22 @@
 //! HTTP and SOCKS proxies. They are selected as by Go's `net/http`, and therefore as by Docker.
 
 use std::fmt;
+use std::future::{Ready, ready};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+use std::task::{Context, Poll};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use http::Uri;
+use hyper_client::connect::proxy::{SocksV5, Tunnel};
+use hyper_util::client::legacy as hyper_client;
+use hyper_util::rt::TokioIo;
+use ipnet::IpNet;
+use percent_encoding::percent_decode_str;
+use tower_service::Service;
 
+use super::connect::Io;
 use super::url::Origin;
 
 /// Proxy settings. The fields have the format of the environment variables `HTTP_PROXY`,
@@ -91,20 +100,8 @@ fn entry_matches(entry: &str, target: &Origin) -> bool {
 
 /// Whether `network/prefix_len` contains `ip`.
 pub(crate) fn network_contains(network: IpAddr, prefix_len: u32, ip: IpAddr) -> bool {
-    // For `::/0`, the shift by 128 bits overflows; the prefix is then empty.
-    let prefix = |bits: u128, width: u32| bits.checked_shr(width - prefix_len).unwrap_or(0);
-    let is_same_prefix = |first: u128, second: u128, width: u32| {
-        prefix_len <= width && prefix(first, width) == prefix(second, width)
-    };
-    match (network, ip) {
-        (IpAddr::V4(network), IpAddr::V4(ip)) => {
-            is_same_prefix(network.to_bits().into(), ip.to_bits().into(), Ipv4Addr::BITS)
-        }
-        (IpAddr::V6(network), IpAddr::V6(ip)) => {
-            is_same_prefix(network.to_bits(), ip.to_bits(), Ipv6Addr::BITS)
-        }
-        _ => false,
-    }
+    let network = u8::try_from(prefix_len).ok().and_then(|len| IpNet::new(network, len).ok());
+    network.is_some_and(|network| network.contains(&ip))
 }
 
 /// How a proxy is contacted.
@@ -143,7 +140,8 @@ impl Proxy {
         if !host_and_port.ends_with(&format!(":{}", origin.port)) {
             origin.port = default_port;
         }
-        let login = login.map(|(name, password)| (percent_decode(name), percent_decode(password)));
+        let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let login = login.map(|(name, password)| (decode(name), decode(password)));
         Some(Self { protocol, origin, login })
     }
 
@@ -154,119 +152,50 @@ impl Proxy {
         Some(format!("Basic {encoded}"))
     }
 
-    /// Makes the proxy connect `stream` to `target`.
-    pub(crate) async fn tunnel<S>(&self, stream: &mut S, target: &Origin) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        if self.protocol == Protocol::Socks5 {
-            self.socks5(stream, target).await
-        } else {
-            self.http_connect(stream, target).await
-        }
-    }
-
-    async fn http_connect<S>(&self, stream: &mut S, target: &Origin) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        const HEAD_BYTES_MAX: usize = 16 << 10;
-        let host = target.host_and_port();
-        let authorization =
-            self.authorization().map(|value| format!("Proxy-Authorization: {value}\r\n"));
-        let request = format!(
-            "CONNECT {host} HTTP/1.1\r\nHost: {host}\r\n{}\r\n",
-            authorization.unwrap_or_default()
-        );
-        stream.write_all(request.as_bytes()).await?;
-        // The bytes after the headers belong to the tunnel, so read one byte at a time.
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") {
-            if head.len() == HEAD_BYTES_MAX {
-                return Err(io::Error::other("the proxy sent too long headers"));
-            }
-            head.push(stream.read_u8().await?);
-        }
-        let status_line = head.split(|&byte| byte == b'\r').next().unwrap_or_default();
-        let status = status_line.splitn(2, |&byte| byte == b' ').nth(1).unwrap_or_default();
-        if status.starts_with(b"2") {
-            return Ok(());
-        }
-        let printable_status = oci::explanation(status);
-        Err(io::Error::other(format!("the proxy responded with {printable_status}")))
-    }
-
-    /// The handshake of RFC 1928 and RFC 1929. The proxy resolves names.
-    async fn socks5<S>(&self, stream: &mut S, target: &Origin) -> io::Result<()>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        const VERSION: u8 = 5;
-        const IPV4: u8 = 1;
-        const HOST_NAME: u8 = 3;
-        const IPV6: u8 = 4;
-        let failed = |what: &str| Err(io::Error::other(format!("the SOCKS proxy {what}")));
-        // One method is offered: 2 is user name and password, 0 is no authentication. The proxy
-        // accepts by repeating version and method.
-        let method = if self.login.is_some() { 2 } else { 0 };
-        stream.write_all(&[VERSION, 1, method]).await?;
-        if stream.read_u16().await?.to_be_bytes() != [VERSION, method] {
-            return failed("does not accept the authentication method");
-        }
-        if let Some((name, password)) = &self.login {
-            // Version 1 of the login, then both texts with their lengths. Status 0 is success.
-            let mut request = vec![1];
-            for text in [name, password] {
-                request.push(text.len().try_into().map_err(io::Error::other)?);
-                request.extend(text.as_bytes());
-            }
-            stream.write_all(&request).await?;
-            let [_version, status] = stream.read_u16().await?.to_be_bytes();
-            if status != 0 {
-                return failed("refused the user name or password");
-            }
-        }
-        // The command 1 is CONNECT. A reserved byte and the type of the address follow.
-        let mut request = vec![VERSION, 1, 0];
-        match target.ip() {
-            Some(IpAddr::V4(ip)) => request.extend([&[IPV4], &ip.octets()[..]].concat()),
-            Some(IpAddr::V6(ip)) => request.extend([&[IPV6], &ip.octets()[..]].concat()),
-            None => {
-                let length: u8 = target.host.len().try_into().map_err(io::Error::other)?;
-                request.extend([HOST_NAME, length]);
-                request.extend(target.host.as_bytes());
-            }
-        }
-        request.extend(target.port.to_be_bytes());
-        stream.write_all(&request).await?;
-        let mut reply = [0; 4];
-        stream.read_exact(&mut reply).await?;
-        let [_version, code, _reserved, address_type] = reply;
-        if code != 0 {
-            return failed(&format!("cannot connect: code {code}"));
-        }
-        // The reply ends with an address and a port, which are skipped.
-        let address_len = match address_type {
-            IPV4 => 4,
-            IPV6 => 16,
-            _ => usize::from(stream.read_u8().await?),
+    /// Makes the proxy connect `stream` to `target`. The proxy resolves names.
+    pub(crate) async fn tunnel(
+        &self,
+        stream: Box<dyn Io>,
+        target: &Origin,
+    ) -> io::Result<Box<dyn Io>> {
+        let target: Uri = target.host_and_port().parse().map_err(io::Error::other)?;
+        let connector = Established(Some(stream));
+        let failed = |error: &(dyn std::error::Error + 'static)| {
+            io::Error::other(format!("the proxy does not connect: {}", failure::chain(error)))
         };
-        stream.read_exact(&mut vec![0; address_len + size_of::<u16>()]).await?;
-        Ok(())
+        let tunneled = if self.protocol == Protocol::Socks5 {
+            let mut socks = SocksV5::new(Uri::default(), connector);
+            if let Some((name, password)) = self.login.clone() {
+                socks = socks.with_auth(name, password);
+            }
+            socks.call(target).await.map_err(|error| failed(&error))?
+        } else {
+            let mut tunnel = Tunnel::new(Uri::default(), connector);
+            if let Some(authorization) = self.authorization() {
+                tunnel = tunnel.with_auth(authorization.try_into().map_err(io::Error::other)?);
+            }
+            tunnel.call(target).await.map_err(|error| failed(&error))?
+        };
+        Ok(tunneled.into_inner())
     }
 }
 
-/// Decodes `%XX` sequences. Invalid ones stay as they are.
-fn percent_decode(text: &str) -> String {
-    let mut decoded = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let hex = tail.get(..2).filter(|_| *first == b'%');
-        let escaped = hex.and_then(|hex| u8::from_str_radix(str::from_utf8(hex).ok()?, 16).ok());
-        decoded.push(escaped.unwrap_or(*first));
-        rest = if escaped.is_some() { &tail[2..] } else { tail };
+/// hyper-util wants to open the connection to a proxy itself. This gives it one that is open
+/// already, whatever address it asks for.
+struct Established(Option<Box<dyn Io>>);
+
+impl Service<Uri> for Established {
+    type Response = TokioIo<Box<dyn Io>>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
-    String::from_utf8_lossy(&decoded).into_owned()
+
+    fn call(&mut self, _proxy: Uri) -> Self::Future {
+        ready(self.0.take().map(TokioIo::new).ok_or(io::ErrorKind::NotConnected.into()))
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! URLs of registries, token servers and storage servers.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::net::IpAddr;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use url::Position;
 
 const HTTP_PORT: u16 = 80;
 pub(crate) const HTTPS_PORT: u16 = 443;
@@ -18,25 +21,9 @@ pub(crate) struct Origin {
 impl Origin {
     /// Parses `host`, `host:port`, `[address]` or `[address]:port`.
     pub(crate) fn parse(https: bool, authority: &str) -> Option<Self> {
-        let (host, after_host) = match authority.strip_prefix('[') {
-            Some(rest) => {
-                let (host, after_host) = rest.split_once(']')?;
-                host.parse::<std::net::Ipv6Addr>().ok()?;
-                (host, after_host)
-            }
-            None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
-        };
-        let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
-        if host.is_empty() || !host.bytes().all(is_host_byte) {
-            return None;
-        }
-        let port = match after_host.strip_prefix(':') {
-            Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => port.parse().ok()?,
-            Some(_) => return None,
-            None if after_host.is_empty() => default_port(https),
-            None => return None,
-        };
-        Some(Self { https, host: host.to_ascii_lowercase(), port })
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+        let url = Url::parse(&format!("{}://{authority}", scheme(https)))?;
+        authority.bytes().all(is_allowed).then_some(url.origin)
     }
 
     /// Like [`Self::parse`], with the scheme `https`.
@@ -53,10 +40,6 @@ impl Origin {
     pub(crate) fn without_tls(&self) -> Self {
         let port = if self.port == HTTPS_PORT { HTTP_PORT } else { self.port };
         Self { https: false, port, ..self.clone() }
-    }
-
-    fn scheme(&self) -> &'static str {
-        if self.https { "https" } else { "http" }
     }
 
     /// Host and port as in a `CONNECT` request.
@@ -78,6 +61,10 @@ impl fmt::Display for Origin {
     }
 }
 
+fn scheme(https: bool) -> &'static str {
+    if https { "https" } else { "http" }
+}
+
 fn default_port(https: bool) -> u16 {
     if https { HTTPS_PORT } else { HTTP_PORT }
 }
@@ -93,41 +80,38 @@ pub(crate) struct Url {
 impl Url {
     /// Parses an `http` or `https` URL. URLs with user names are refused.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (scheme, rest) = text.split_once("://")?;
-        let https = match scheme.to_ascii_lowercase().as_str() {
-            "https" => true,
-            "http" => false,
-            _ => return None,
+        // URLs that parsers disagree on are refused: only browsers take `\` for `/`.
+        let start = text.split(['?', '#']).next()?;
+        if !start.contains("://") || start.contains('\\') {
+            return None;
+        }
+        Self::of(&url::Url::parse(text).ok()?)
+    }
+
+    fn of(url: &url::Url) -> Option<Self> {
+        let has_login = !url.username().is_empty() || url.password().is_some();
+        if has_login || !matches!(url.scheme(), "http" | "https") {
+            return None;
+        }
+        let origin = Origin {
+            https: url.scheme() == "https",
+            host: url.host_str()?.trim_matches(['[', ']']).to_owned(),
+            port: url.port_or_known_default()?,
         };
-        let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        let path = without_fragment(tail);
-        let slash = if path.starts_with('/') { "" } else { "/" };
-        Some(Self { origin: Origin::parse(https, authority)?, path: format!("{slash}{path}") })
+        Some(Self { origin, path: url[Position::BeforePath..Position::AfterQuery].to_owned() })
     }
 
     /// Resolves a `Location` relative to this URL. Registries behind a TLS proxy often name
     /// themselves with `http`: such a URL gets this origin, and so keeps HTTPS.
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
-        let location = location.trim();
-        if let Some(rest) = location.strip_prefix("//") {
-            return Self::parse(&format!("{}://{rest}", self.origin.scheme()));
+        let mut url = Self::of(&url::Url::parse(&self.to_string()).ok()?.join(location).ok()?)?;
+        // Behind a proxy, a registry may not know its public port, and omit it.
+        let is_own_or_no_port = [self.origin.port, HTTP_PORT].contains(&url.origin.port);
+        let drops_tls = self.origin.https && !url.origin.https;
+        if drops_tls && self.origin.host == url.origin.host && is_own_or_no_port {
+            url.origin = self.origin.clone();
         }
-        if location.starts_with('/') {
-            return Some(self.with_path(without_fragment(location).to_owned()));
-        }
-        if location.contains("://") {
-            let mut url = Self::parse(location)?;
-            // Behind a proxy, a registry may not know its public port, and omit it.
-            let is_own_or_no_port = [self.origin.port, HTTP_PORT].contains(&url.origin.port);
-            let drops_tls = self.origin.https && !url.origin.https;
-            if drops_tls && self.origin.host == url.origin.host && is_own_or_no_port {
-                url.origin = self.origin.clone();
-            }
-            return Some(url);
-        }
-        let path = self.path.split('?').next().unwrap_or_default();
-        let parent = &path[..=path.rfind('/')?];
-        Some(self.with_path(format!("{parent}{location}")))
+        Some(url)
     }
 
     /// Adds encoded parameters to the query.
@@ -144,39 +128,24 @@ impl Url {
     pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         self.origin.to_string() == other.origin.to_string() && self.path == other.path
     }
-
-    fn with_path(&self, path: String) -> Self {
-        Self { origin: self.origin.clone(), path }
-    }
 }
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}{}", self.origin.scheme(), self.origin, self.path)
+        write!(f, "{}://{}{}", scheme(self.origin.https), self.origin, self.path)
     }
 }
 
-fn without_fragment(text: &str) -> &str {
-    text.split_once('#').map_or(text, |(start, _fragment)| start)
-}
-
-/// Encodes parameters for a query or a form.
+/// Encodes parameters for a query or a form. `:/,` are valid in queries and stay, so that scopes
+/// remain readable.
 pub(crate) fn encode_query(parameters: &[(&str, &str)]) -> String {
-    let pairs = parameters.iter().map(|(name, value)| format!("{name}={}", percent_encode(value)));
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    const ESCAPED: &AsciiSet = &RESERVED.remove(b':').remove(b'/').remove(b',');
+    let pairs = parameters
+        .iter()
+        .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)));
     pairs.collect::<Vec<_>>().join("&")
-}
-
-/// Encodes a value. `:/,` are valid in queries and stay, so that scopes remain readable.
-fn percent_encode(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~:/,".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            write!(encoded, "%{byte:02X}").expect("a String takes any text");
-        }
-    }
-    encoded
 }
 
 #[cfg(test)]
@@ -193,6 +162,10 @@ mod tests {
             ("https://Reg.example", "https://reg.example/"),
             ("HTTP://reg.example:80/v2/?a=b#c", "http://reg.example/v2/?a=b"),
             ("https://[::1]:5000?a", "https://[::1]:5000/?a"),
+            (
+                "https://xn--bcher-kva.example/a%2Fb?c=%2B+",
+                "https://xn--bcher-kva.example/a%2Fb?c=%2B+",
+            ),
             ("https://reg.example:80", "https://reg.example:80/"),
         ] {
             assert_eq!(url(text).to_string(), shown);

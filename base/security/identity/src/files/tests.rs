@@ -1,4 +1,4 @@
-//! Tests of the identity files: crashes at every step of a change, modes, files of older daemons.
+//! Tests of the identity files: crashes at every step of a change, modes, stored files of releases.
 //! Two headers of the key file occur here: `raft_dek` is the data key, which encrypts the Raft log,
 //! and `kek_version` counts the changes of the unlock key, which encrypts the key file.
 
@@ -296,7 +296,7 @@ fn concurrent_renewal_and_header_update_keep_both() {
 
 #[test]
 fn identities_of_earlier_versions_are_read() {
-    // `stored::copies` copies this directory of each older daemon to `certificates` in `dir`.
+    // `stored::copies` copies this directory of each stored state to `certificates` in `dir`.
     for state in ["manager/state/certificates", "worker/state/certificates"] {
         for (release, dir) in stored::copies(&[state]) {
             let identity_dir = dir.path().join("certificates");

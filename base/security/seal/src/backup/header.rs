@@ -14,7 +14,7 @@ use crate::KEY_LEN;
 const MAGIC: &[u8; 8] = b"SWARMBAK";
 /// The newest format version. Only backups with images have it.
 const FORMAT_WITH_IMAGES: u8 = 2;
-/// The format of backups without images, which earlier releases can read.
+/// The format of backups without images.
 const FORMAT_WITHOUT_IMAGES: u8 = 1;
 /// Position of the format version, after the magic.
 const FORMAT_AT: usize = MAGIC.len();

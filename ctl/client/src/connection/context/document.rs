@@ -50,7 +50,7 @@ pub enum Endpoint {
 
 impl Document {
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let document: Self = serde_json::from_str(types::text_file::without_mark(text))
+        let document: Self = serde_json::from_str(text)
             .map_err(|error| Error::Failed(format!("invalid context: {error}")))?;
         document.check()?;
         Ok(document)
@@ -119,8 +119,7 @@ mod tests {
     #[test]
     fn socket_context_is_parsed() {
         let text = r#"{"Name":"here","Host":"unix:///run/x.sock"}"#;
-        // The byte order mark that some editors write is ignored.
-        let document = Document::parse(&format!("\u{feff}{text}")).unwrap();
+        let document = Document::parse(text).unwrap();
         assert_eq!(document.address(), "unix:///run/x.sock");
         let reparsed = Document::parse(&document.text()).unwrap();
         assert_eq!(reparsed.name, "here");

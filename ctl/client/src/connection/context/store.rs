@@ -212,10 +212,7 @@ pub fn write_new(path: &Path, content: &[u8]) -> std::io::Result<()> {
 
 /// Reads a file, and silently truncates it to the maximum size of a document.
 pub fn read_bounded(path: &Path) -> std::io::Result<String> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path)?;
-    file.take(LEN_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    types::text_file::read(std::fs::File::open(path)?.take(LEN_MAX))
 }
 
 #[cfg(test)]

@@ -42,9 +42,7 @@ pub fn file(
 ) -> Result<Vec<String>, Error> {
     let bytes =
         std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
-    let text = types::text_file::decode(&bytes)
-        .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
-    syntax::env::lines(&text, local_variable).map_err(|(line, problem)| {
-        Error::Usage(format!("{}, line {line}: {problem}", path.display()))
-    })
+    syntax::env::lines(&types::text_file::decode(&bytes), local_variable).map_err(
+        |(line, problem)| Error::Usage(format!("{}, line {line}: {problem}", path.display())),
+    )
 }

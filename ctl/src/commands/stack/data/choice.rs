@@ -71,7 +71,7 @@ fn best_entries<'t>(
 
 /// Fails if a node did not list its trash, although it has or may have a copy of this volume.
 fn check_listed(trash: &Trash, name: &str, node: Option<NodeId>) -> Result<(), Error> {
-    let unlisted = trash.unlisted.iter().find(|other| other.node == node && !other.is_too_old);
+    let unlisted = trash.unlisted.iter().find(|other| other.node == node);
     unlisted.map_or(Ok(()), |unlisted| {
         Err(Error::Failed(format!(
             "cannot read the trash of node {}, which has volume {name}: {}",

@@ -79,7 +79,7 @@ impl Mounts {
 
     fn path_of(&self, mount: &Mount) -> Option<&MountedPath> {
         let mut paths = self.paths.iter();
-        paths.find(|path| path.volume == mount.source && path.subpath == mount.volume.subpath)
+        paths.find(|path| path.volume == mount.source && path.subpath() == mount.volume.subpath)
     }
 
     pub(super) fn request(&self) -> FindDockerProjectRequest {
@@ -164,9 +164,9 @@ impl Mounts {
                     return;
                 }
                 // The volume holds the outermost directory that a service mounts.
-                let depth = Path::new(&path.subpath).components().count();
+                let depth = Path::new(path.subpath()).components().count();
                 match source.ancestors().nth(depth) {
-                    Some(top) if source.ends_with(&path.subpath) && differs(theirs, path) => {
+                    Some(top) if source.ends_with(path.subpath()) && differs(theirs, path) => {
                         source = top;
                     }
                     Some(_) | None => return,

@@ -21,7 +21,7 @@ impl Missing {
     /// `None` for a directory that is probably meant for data.
     pub(super) fn of(path: &MountedPath, new: &TaskSpec, old: Option<&TaskSpec>) -> Option<Self> {
         let is_path =
-            |mount: &Mount| mount.source == path.volume && mount.volume.subpath == path.subpath;
+            |mount: &Mount| mount.source == path.volume && mount.volume.subpath == path.subpath();
         let mount = new.container.mounts.iter().find(|mount| is_path(mount))?;
         let mut earlier = old.into_iter().flat_map(|old| &old.container.mounts);
         match earlier.find(|other| other.target == mount.target) {

@@ -14,12 +14,12 @@ use super::{FileVerdict, Notes};
 const VERSION_FIELD: &str = "Version";
 
 /// The verdicts about these files, without those that are simply sent. `deployed` and `new` are the
-/// services of the stack before and after the deployment. Without a `plan`, each config counts as new.
+/// services of the stack before and after the deployment.
 pub(in super::super) fn verdicts(
     project: &Project,
     deployed: &[ServiceSpec],
     new: &[ServiceSpec],
-    plan: Option<&ChangePlan>,
+    plan: &ChangePlan,
     notes: &Notes,
 ) -> Vec<FileVerdict> {
     let private = PrivateFiles::of(project);
@@ -29,8 +29,7 @@ pub(in super::super) fn verdicts(
     let mut verdicts: Vec<FileVerdict> = vec![];
     for UsedFile { local, role } in &project.used_files {
         let is_deployed = match role {
-            FileRole::Config(name) => plan
-                .is_some_and(|plan| !plan.objects.iter().any(|object| adds_content(object, name))),
+            FileRole::Config(name) => !plan.objects.iter().any(|object| adds_content(object, name)),
             FileRole::Variables(_) | FileRole::IncludedValues(_) | FileRole::Labels(_) => {
                 let sent = entries_in(role, new);
                 if sent.is_empty() {
@@ -51,7 +50,7 @@ pub(in super::super) fn verdicts(
             }
             (shown, _) => shown.as_ref().unwrap_or(local).display().to_string(),
         };
-        // Only a release without notes has sent a file from outside without a question.
+        // A stack that was stored without notes can have a file from outside without a question.
         let has_consent = is_deployed && notes.has_earlier();
         let verdict = decide(Outgoing {
             name: &name,

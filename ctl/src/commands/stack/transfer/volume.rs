@@ -18,7 +18,6 @@ use types::{Node, NodeId, TaskSpec};
 use super::FileVerdict;
 use super::Tasks;
 use super::upload::upload;
-use crate::commands::stack::off_thread;
 
 /// A larger transfer takes long enough to need a line in the log of a pipeline.
 const SILENT_BYTES_MAX: u64 = 10 << 20;
@@ -51,15 +50,16 @@ impl VolumeFiles {
         volume
     }
 
-    /// Lends the source to another thread, for work that grows with the files.
+    /// Lends the source to another thread, for work that grows with the files. This thread must
+    /// answer the pings of a remote manager, which otherwise closes the connection.
     async fn with_source<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Source) -> T + Send + 'static,
-    ) -> Result<T, Error> {
+    ) -> T {
         let mut lent = std::mem::take(&mut self.source);
-        let (result, source) = off_thread(move || (work(&mut lent), lent)).await?;
+        let (result, source) = background::blocking(move || (work(&mut lent), lent)).await;
         self.source = source;
-        Ok(result)
+        result
     }
 
     /// Reads a mounted path. `project` is the directory of the project, without links.
@@ -73,18 +73,18 @@ impl VolumeFiles {
         let failed = |error: project_files::Error| {
             Error::Failed(format!("cannot send {name}: {}", chain(&error)))
         };
-        let written = FilePath::new(mounted.subpath.as_bytes()).map_err(failed)?;
+        let written = FilePath::new(mounted.subpath().as_bytes()).map_err(failed)?;
         let local = mounted.local.clone();
         let listed = written.clone();
         let path =
-            self.with_source(move |source| source.add(&local, &listed)).await?.map_err(failed)?;
+            self.with_source(move |source| source.add(&local, &listed)).await.map_err(failed)?;
         let subpath = str::from_utf8(path.as_bytes()).map_err(|_| {
             Error::Failed(format!("cannot mount {name}: it leads to a name that is not UTF-8"))
         })?;
         for service in &mounted.services {
             let Some(task) = tasks.get_mut(service.as_str()) else { continue };
             for mount in &mut task.container.mounts {
-                if mount.source == self.name && mount.volume.subpath == mounted.subpath {
+                if mount.source == self.name && mount.volume.subpath == mounted.subpath() {
                     subpath.clone_into(&mut mount.volume.subpath);
                 }
             }
@@ -118,7 +118,7 @@ impl VolumeFiles {
         if self.source.found.is_empty() {
             return Ok(());
         }
-        let digests = self.with_source(|source| source.offer.digests()).await?;
+        let digests = self.with_source(|source| source.offer.digests()).await;
         for (service, mounts) in &self.source.offer.mounts {
             let deployed = self.deployed.get(service).map(|version| &version.listing);
             if deployed.is_some() && deployed == digests.get(service) {
@@ -225,7 +225,7 @@ impl VolumeFiles {
     /// The version for each service. Paths that go missing, or appear empty, restart no task.
     async fn versions(&mut self) -> Result<BTreeMap<String, Version>, Error> {
         let mut versions = self.deployed.clone();
-        let digests = self.with_source(|source| source.offer.digests()).await?;
+        let digests = self.with_source(|source| source.offer.digests()).await;
         for (service, listing) in digests {
             if self.without_files.contains(&service) && self.source.offer.is_empty_for(&service) {
                 continue;
@@ -364,7 +364,7 @@ mod tests {
             source.special.push(FilePath::default());
             std::thread::current().id()
         };
-        assert_ne!(volume.with_source(work).await.unwrap(), std::thread::current().id());
+        assert_ne!(volume.with_source(work).await, std::thread::current().id());
         assert_eq!(volume.source.special.len(), 1);
     }
 }

@@ -11,7 +11,6 @@ use rcgen::{CertificateParams, CertificateSigningRequestParams, Issuer, KeyPair}
 use seal::Plain;
 use types::SecretSpec;
 use types::certificate::{LegoCall, LegoOutcome};
-use types::feature_level::{LEGO_5_LEVEL, ROUTE_OPTIONS_LEVEL};
 use types::route::DnsSettings;
 use types::stack::STACK_LABEL;
 
@@ -68,20 +67,9 @@ fn sealed(api: &ControlApi, name: &str, content: &str) -> Option<Vec<u8>> {
     Some(api.seal_key().seal(name.as_bytes(), Plain::new(content.into())).unwrap())
 }
 
+/// A swarm with secrets.
 async fn swarm() -> Fixture {
-    prepared(Fixture::single_manager().await, ROUTE_OPTIONS_LEVEL).await
-}
-
-/// A swarm with secrets that has not needed lego 5 yet, and whose nodes report `feature_level`.
-async fn prepared(mut fixture: Fixture, feature_level: u32) -> Fixture {
-    let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
-    cluster.feature_level = ROUTE_OPTIONS_LEVEL;
-    fixture.commit(store::Action::Update(cluster.into())).await;
-    for node in fixture.store.state().nodes() {
-        let mut upgraded = types::Node::clone(node);
-        upgraded.description.get_or_insert_default().feature_level = feature_level;
-        fixture.commit(store::Action::Update(upgraded.into())).await;
-    }
+    let mut fixture = Fixture::single_manager().await;
     fixture.api = fixture.api.with_internet(Arc::new(Outside));
     for (name, content, stack) in [
         ("good", "TOKEN=correct", None),
@@ -135,7 +123,7 @@ async fn failed_set_up_of_dns_names_its_cause_and_stores_nothing() {
 }
 
 #[tokio::test]
-async fn dns_settings_survive_older_clients_and_hold_their_secret() {
+async fn dns_settings_survive_their_omission_and_hold_their_secret() {
     let fixture = swarm().await;
     let api = &fixture.api;
     let stored = update(api, Some(provider("good", "*.a.test"))).await.unwrap();
@@ -144,7 +132,6 @@ async fn dns_settings_survive_older_clients_and_hold_their_secret() {
         stored,
         Some(DnsSettings { image, is_proven: true, ..provider("good", "*.a.test") })
     );
-    assert_eq!(api.stored_cluster().unwrap().feature_level, ROUTE_OPTIONS_LEVEL);
     assert_eq!(update(api, None).await.unwrap(), stored);
 
     let error = api.remove_secret("good").await.unwrap_err().to_string();
@@ -165,35 +152,22 @@ async fn dns_settings_survive_older_clients_and_hold_their_secret() {
 }
 
 #[tokio::test]
-async fn image_decides_the_version_of_lego_and_the_feature_level() {
-    let fixture = prepared(Fixture::single_manager().await, LEGO_5_LEVEL).await;
+async fn image_decides_the_version_of_lego() {
+    let fixture = swarm().await;
     let api = &fixture.api;
-    let level = || api.stored_cluster().unwrap().feature_level;
     let changed = async |dns| {
         update(api, Some(DnsSettings { is_proven: false, ..dns })).await.unwrap().unwrap()
     };
     let first = changed(DnsSettings { is_lego_5: true, ..provider("good", "a.test") }).await;
     let old = changed(DnsSettings { domain: "b.test".to_owned(), ..first }).await;
     assert!(!old.is_lego_5);
-    assert_eq!(level(), ROUTE_OPTIONS_LEVEL);
 
     let new = changed(DnsSettings { image: "lego:5".to_owned(), ..old }).await;
     assert!(new.is_lego_5);
-    assert_eq!(level(), LEGO_5_LEVEL);
 
-    // An older client drops the field. Without the internet, another test order would fail.
+    // Without the internet, another test order would fail.
     let offline = api.clone().with_internet(Arc::new(acme::Offline));
-    let from_older_client = DnsSettings { is_lego_5: false, ..new.clone() };
-    assert_eq!(update(&offline, Some(from_older_client.clone())).await.unwrap(), Some(new.clone()));
-    assert_eq!(changed(from_older_client).await, new);
+    assert_eq!(update(&offline, Some(new.clone())).await.unwrap(), Some(new.clone()));
+    assert_eq!(changed(DnsSettings { is_lego_5: false, ..new.clone() }).await, new);
     assert!(!changed(DnsSettings { image: "lego:4".to_owned(), ..new }).await.is_lego_5);
-}
-
-#[tokio::test]
-async fn older_manager_prevents_lego_5_before_the_test_order() {
-    let managers = Fixture::with_managers_and_workers(2, 0).await;
-    let fixture = prepared(managers, ROUTE_OPTIONS_LEVEL).await;
-    let dns = DnsSettings { image: "lego:5".to_owned(), ..provider("wrong", "a.test") };
-    let error = update(&fixture.api, Some(dns)).await.unwrap_err();
-    assert!(error.contains("upgrade all managers first"), "{error}");
 }

@@ -96,11 +96,6 @@ impl AllowList<'_> {
             let volume = key.strip_prefix(FILES_LABEL_PREFIX).and_then(Derived::of);
             volume.is_some_and(|(stack, _)| stack == self.stack)
         }));
-        // The label raises the cluster's feature level, after which no upgrade can be rolled back.
-        if labels.contains_key(BLOCKED_LABEL) && matches!(self.stage, Stage::Request(_)) {
-            let what = format!("label {BLOCKED_LABEL} with a key of an earlier release: renew it");
-            self.require(self.deployer.is_firewalled, "ContainerSpec.Labels", &what);
-        }
         self.check_labels("ContainerSpec.Labels", labels, &known);
     }
 

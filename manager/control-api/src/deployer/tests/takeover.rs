@@ -59,7 +59,7 @@ async fn takeover_by_a_rollback_names_the_restart() {
     task(&mut spec).resources.limits.pids = 100;
     deploy(&fixture.api, spec).await.unwrap();
     let plan = deployer(&fixture, "").roll_back_stack("shop", Some(1), NO_DRY_RUN).await.unwrap();
-    assert!(plan.warnings.concat().contains("restarts service shop_web"), "{:?}", plan.warnings);
+    assert!(plan.warnings_and_risks().concat().contains("restarts service shop_web"), "{plan:?}");
 }
 
 #[tokio::test]

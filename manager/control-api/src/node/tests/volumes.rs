@@ -16,13 +16,6 @@ use crate::testing::{Fixture, service_named};
 /// has no volume, and runs on n2 and n3.
 async fn cluster() -> Fixture {
     let fixture = Fixture::manager_with_workers(2).await;
-    // The scheduler only places tasks with volumes on nodes whose daemon supports them.
-    for hostname in ["n1", "n2", "n3"] {
-        edit_node(&fixture, hostname, |node| {
-            node.description.as_mut().unwrap().feature_level = types::FEATURE_LEVEL;
-        })
-        .await;
-    }
     let volume = |name: &str| NodeVolume { name: name.to_owned(), ..NodeVolume::default() };
     let volumes = ["agent", "db", "off", "old"].map(volume).to_vec();
     edit_node(&fixture, "n2", |node| node.description.as_mut().unwrap().volumes = volumes).await;

@@ -20,7 +20,7 @@ fn sealed(api: &ControlApi, name: &str, content: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn loops_of_redirects_are_refused_across_services() {
-    let Fixture { api, .. } = upgraded_cluster().await;
+    let Fixture { api, .. } = with_ingress().await;
     let first = "a.test,redirect=b.test c.test/x,redirect=a.test c.test";
     api.create_service(routed("first", first)).await.unwrap();
     for (routes, problem) in [
@@ -38,7 +38,7 @@ async fn loops_of_redirects_are_refused_across_services() {
 
 #[tokio::test]
 async fn files_of_a_route_stay_valid() {
-    let Fixture { api, .. } = upgraded_cluster().await;
+    let Fixture { api, .. } = with_ingress().await;
     let utf16: Vec<u8> = "\u{feff}anna:pw\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     let create =
         |name, content: &[u8]| api.create_secret(named(name), Some(sealed(&api, name, content)));
@@ -81,20 +81,8 @@ async fn files_of_a_route_stay_valid() {
 }
 
 #[tokio::test]
-async fn older_node_prevents_the_options() {
-    let fixture = upgraded_cluster().await;
-    let state = fixture.store.state();
-    let mut worker =
-        Node::clone(state.nodes().find(|node| node.role == types::NodeRole::Worker).unwrap());
-    worker.description.as_mut().unwrap().feature_level = ROUTE_LEVEL;
-    fixture.commit(Action::Update(worker.into())).await;
-    let protected = routed("web", "a.test,allow=::1");
-    assert_refused(fixture.api.create_service(protected).await, "upgrade all nodes first");
-}
-
-#[tokio::test]
 async fn proxies_that_miss_changes_are_listed() {
-    let fixture = upgraded_cluster().await;
+    let fixture = with_ingress().await;
     fixture.api.create_service(routed("web", "a.test")).await.unwrap();
     for (state, expected) in
         [(NodeState::Ready, false), (NodeState::Disconnected, true), (NodeState::Unknown, true)]
@@ -119,7 +107,7 @@ async fn opening_a_protected_path_is_a_risk() {
         ("a.test,allow=::1", "a.test,redirect=b.test", None),
         ("a.test,allow=::1", "b.test", None),
     ] {
-        let Fixture { api, .. } = upgraded_cluster().await;
+        let Fixture { api, .. } = with_ingress().await;
         let web = api.create_service(routed("web", before)).await.unwrap().service;
         let update = UpdateService::to(web.id, web.meta.version, routed("web", after));
         let mut risks = api.update_service(update).await.unwrap().risks;
@@ -127,7 +115,7 @@ async fn opening_a_protected_path_is_a_risk() {
         assert_eq!(risks.len(), usize::from(expected.is_some()), "{before} to {after}");
         assert!(risks.iter().zip(expected).all(|(risk, text)| risk.problem.starts_with(text)));
     }
-    let Fixture { api, .. } = upgraded_cluster().await;
+    let Fixture { api, .. } = with_ingress().await;
     let labels = routed("web", "a.test,allow=::1").labels;
     let created = api.create_service(ServiceSpec { labels, ..publishing("web", 8080) }).await;
     assert!(created.unwrap().risks[0].problem.contains("get around the protection of a.test"));

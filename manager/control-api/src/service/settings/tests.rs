@@ -1,5 +1,4 @@
-//! Tests for the labels of trials (updates in steps), autoscaling and rebalancing. These features
-//! were introduced with the feature level `RELEASE_LEVEL`.
+//! Tests for the labels of trials (updates in steps), autoscaling and rebalancing.
 
 use std::sync::Arc;
 
@@ -10,27 +9,13 @@ use types::service::ServiceMode;
 use types::stack::STACK_LABEL;
 use types::trial::TrialState;
 use types::update::{UpdateState, UpdateStatus};
-use types::{FEATURE_LEVEL, Node, ServiceId, TaskState};
+use types::{ServiceId, TaskState};
 
 use super::*;
 use crate::testing::{Fixture, service_named};
 use crate::{ServiceChanged, UpdateService};
 
 type Edit = fn(&mut ServiceSpec);
-
-/// A cluster whose nodes support trials, but whose feature level is still too low for them.
-async fn upgraded_nodes() -> Fixture {
-    let fixture = Fixture::manager_with_workers(1).await;
-    let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
-    cluster.feature_level = RELEASE_LEVEL - 1;
-    fixture.commit(Action::Update(cluster.into())).await;
-    for node in fixture.store.state().nodes() {
-        let mut node = Node::clone(node);
-        node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
-        fixture.commit(Action::Update(node.into())).await;
-    }
-    fixture
-}
 
 /// A service of the stack `shop` with this label.
 fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
@@ -53,12 +38,8 @@ fn publish(spec: &mut ServiceSpec, mode: PublishMode) {
     spec.endpoint.ports.push(PublishedPort { target_port: 80, mode, ..PublishedPort::default() });
 }
 
-fn feature_level(fixture: &Fixture) -> u32 {
-    fixture.api.stored_cluster().unwrap().feature_level
-}
-
 #[tokio::test]
-async fn refusals_name_the_label_and_only_valid_labels_raise_the_feature_level() {
+async fn refusals_name_the_label() {
     let add_volume: Edit = |spec| {
         Arc::make_mut(&mut spec.task).container.mounts.push(Mount {
             kind: MountKind::Volume,
@@ -72,7 +53,7 @@ async fn refusals_name_the_label_and_only_valid_labels_raise_the_feature_level()
     let limit_to_one_cpu: Edit =
         |spec| Arc::make_mut(&mut spec.task).resources.limits.nano_cpus = 1_000_000_000;
     let add_host_port: Edit = |spec| publish(spec, PublishMode::Host);
-    let fixture = upgraded_nodes().await;
+    let fixture = Fixture::manager_with_workers(1).await;
     for (key, value, edit, expected) in [
         (UPDATE_STEPS, "5", unchanged, "such as 5%:10m,50%"),
         (UPDATE_STEPS, "5%", make_global, "not global"),
@@ -91,16 +72,14 @@ async fn refusals_name_the_label_and_only_valid_labels_raise_the_feature_level()
         let error = fixture.api.create_service(spec).await.unwrap_err().to_string();
         assert!([key, value, expected].iter().all(|part| error.contains(part)), "{error}");
     }
-    // The label of another program needs no feature level, whereas valid steps raise it.
+    // The label of another program and valid steps are accepted.
     fixture.api.create_service(labeled("other", "swarm.cronjob.enable", "x")).await.unwrap();
-    assert!(feature_level(&fixture) < RELEASE_LEVEL);
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
-    assert_eq!(feature_level(&fixture), RELEASE_LEVEL);
 }
 
 #[tokio::test]
 async fn trial_refuses_a_port_that_the_stable_tasks_lack() {
-    let fixture = upgraded_nodes().await;
+    let fixture = Fixture::manager_with_workers(1).await;
     fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
     update(&fixture, "web", set_new_image).await.unwrap();
     let new_version_with_port = |spec: &mut ServiceSpec| {
@@ -113,26 +92,16 @@ async fn trial_refuses_a_port_that_the_stable_tasks_lack() {
 
 #[tokio::test]
 async fn stored_label_of_another_program_stays_without_an_effect() {
-    let fixture = upgraded_nodes().await;
+    let fixture = Fixture::manager_with_workers(1).await;
     // The value is invalid for autoscaling, so it is stored without the validation of the API.
     let invalid = labeled("web", AUTOSCALE, "true");
     fixture.insert(Service::new(ServiceId::from_number(1), invalid)).await;
     assert!(update(&fixture, "web", set_new_image).await.unwrap().service.scaling.is_none());
-    assert!(feature_level(&fixture) < RELEASE_LEVEL);
-}
-
-#[tokio::test]
-async fn trial_needs_all_nodes_upgraded() {
-    // Unlike those of `upgraded_nodes`, these nodes report feature level 0.
-    let fixture = Fixture::manager_with_workers(1).await;
-    fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
-    let error = update(&fixture, "web", set_new_image).await.unwrap_err();
-    assert!(error.to_string().contains("upgrade all nodes"), "{error}");
 }
 
 #[tokio::test]
 async fn stack_promotion_advances_the_waiting_trials_at_once() {
-    let fixture = upgraded_nodes().await;
+    let fixture = Fixture::manager_with_workers(1).await;
     for (name, state) in
         [("a", TrialState::Waiting), ("b", TrialState::Waiting), ("c", TrialState::Paused)]
     {
@@ -163,7 +132,7 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
 
 #[tokio::test]
 async fn update_that_was_read_before_a_scaling_keeps_the_scaled_replicas() {
-    let fixture = upgraded_nodes().await;
+    let fixture = Fixture::manager_with_workers(1).await;
     let autoscaled = labeled("web", AUTOSCALE, "min=2,max=9,cpu=1");
     let before_scaling = fixture.api.create_service(autoscaled).await.unwrap().service;
     assert_eq!(before_scaling.spec.mode.replicas(), Some(2));
@@ -180,7 +149,7 @@ async fn update_that_was_read_before_a_scaling_keeps_the_scaled_replicas() {
 
 #[tokio::test]
 async fn stop_first_service_only_moves_if_the_request_names_it() {
-    let fixture = upgraded_nodes().await;
+    let fixture = Fixture::manager_with_workers(1).await;
     let service = fixture.add_service("mail").await;
     for slot in [1, 2] {
         fixture.add_task(slot, &service, "n1", TaskState::Running).await;
@@ -196,6 +165,5 @@ async fn stop_first_service_only_moves_if_the_request_names_it() {
         let is_requested =
             fixture.api.get_service("mail").unwrap().service.rebalancing.is_requested;
         assert_eq!(is_requested, !dry_run);
-        assert_eq!(feature_level(&fixture) == RELEASE_LEVEL, !dry_run);
     }
 }

@@ -168,7 +168,6 @@ async fn deployer_gains_no_path_and_its_survey_is_ignored() {
     let confinement = types::deployer::Confinement {
         stacks: vec!["s".to_owned()],
         grants: vec!["image=web".to_owned()],
-        is_firewalled: true,
     };
     let deployer = ControlApi { deployer: Some(Arc::new(confinement)), ..fixture.api.clone() };
     let error = deployer.deploy_stack(surveyed(&["/m=/m ro"], ["", "", "/m"])).await.unwrap_err();

@@ -4,21 +4,10 @@ use store::{PlanContext, Planner as _};
 use types::risk::RiskKind;
 use types::service::labels::ROUTE;
 use types::update::UpdateState;
-use types::{FEATURE_LEVEL, Node};
 
 use super::history::end_updates;
 use super::*;
 use crate::{UpdateContent, UpdateService, UpdateTo};
-
-async fn with_routes() -> Fixture {
-    let fixture = with_ingress().await;
-    for stored in fixture.store.state().nodes() {
-        let mut node = Node::clone(stored);
-        node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
-        fixture.commit(Action::Update(node.into())).await;
-    }
-    fixture
-}
 
 fn sealed_users(fixture: &Fixture, password: &str) -> Vec<u8> {
     let plain = Plain::new(format!("anna:{password}").into_bytes());
@@ -112,7 +101,7 @@ async fn no_rollback_opens_a_door_or_closes_a_site() {
         ("v1 v2,auth=secret:staff password/v2,auth=secret:staff", "v1, password", true),
     ] {
         for rollback in ["back", "other", "previous"] {
-            let fixture = with_routes().await;
+            let fixture = with_ingress().await;
             let warnings = run(&fixture, &format!("{steps} {rollback}")).await.concat();
             assert_eq!(served(&fixture), expected, "{steps} {rollback}");
             assert_eq!(warnings.contains("keeps its protection"), is_kept, "{steps}: {warnings}");
@@ -130,7 +119,7 @@ async fn protections_outlast_further_rollbacks_and_other_services() {
         ("v1 moved/v2,auth=secret:staff back", "v1, password"),
         ("v1,maintenance moved/v2 back", "v1"),
     ] {
-        let fixture = with_routes().await;
+        let fixture = with_ingress().await;
         run(&fixture, steps).await;
         assert_eq!(served(&fixture), expected, "{steps}");
     }
@@ -139,7 +128,7 @@ async fn protections_outlast_further_rollbacks_and_other_services() {
 #[tokio::test]
 async fn rollback_names_the_protection_that_it_brings_back() {
     for (steps, is_named) in [("v1,allow=::1 v2", true), ("v1,allow=::1 v2,allow=::1", false)] {
-        let fixture = with_routes().await;
+        let fixture = with_ingress().await;
         let warnings = run(&fixture, &format!("{steps} back")).await.concat();
         assert_eq!(served(&fixture), "v1, only ::1");
         assert_eq!(warnings.contains("earlier protection again (only ::1)"), is_named, "{steps}");
@@ -149,7 +138,7 @@ async fn rollback_names_the_protection_that_it_brings_back() {
 #[tokio::test]
 async fn removed_route_stays_removed_and_the_rollback_says_so() {
     for rollback in ["back", "other", "previous", "to/1"] {
-        let fixture = with_routes().await;
+        let fixture = with_ingress().await;
         run(&fixture, "v1").await;
         let mut closed = routed("web", "v2");
         closed.set_routes(&[]);
@@ -167,7 +156,7 @@ async fn removed_route_stays_removed_and_the_rollback_says_so() {
 
 #[tokio::test]
 async fn files_open_what_a_rollback_has_kept_without_a_question() {
-    let fixture = with_routes().await;
+    let fixture = with_ingress().await;
     run(&fixture, "v1 v2 v2,maintenance back").await;
     let stack = site(&fixture, routed("web", "v1"), "old");
     let plan = try_deploy(&fixture, stack, Unlisted::Keep).await.unwrap();
@@ -201,7 +190,7 @@ async fn update_by_hand(fixture: &Fixture, password: &str) {
 
 #[tokio::test]
 async fn files_that_bring_back_a_replaced_password_are_a_risk() {
-    let fixture = with_routes().await;
+    let fixture = with_ingress().await;
     let service = || routed("web", "v2,auth=secret:staff");
     let undone = async |password: &str| {
         let spec = site(&fixture, service(), password);

@@ -6,7 +6,7 @@ use types::service::ServiceMode;
 use types::stack::Rules::{self, Compose, Docker};
 use types::stack::{ComposeOptions, FileNotes};
 use types::task::ContainerStatus;
-use types::{FEATURE_LEVEL, Node, TaskStatus};
+use types::{Node, TaskStatus};
 
 use super::*;
 use crate::UpdateService;
@@ -22,7 +22,6 @@ pub(super) async fn swarm() -> Fixture {
     };
     for name in ["n1", "n2", "n3"] {
         describe(&fixture, name, |node| {
-            node.feature_level = FEATURE_LEVEL;
             node.images = vec![image("web", vec![]), image("db", vec!["/var/db/".to_owned()])];
         })
         .await;
@@ -257,8 +256,7 @@ async fn path_that_cannot_have_its_data_is_refused() {
     let fixture = swarm().await;
     add_volume(&fixture, "n1", "s.dir.data.db").await;
     add_volume(&fixture, "n2", "photos").await;
-    describe(&fixture, "n3", |node| node.feature_level = 12).await;
-    let table: [(&[&str], &str); 9] = [
+    let table: [(&[&str], &str); 8] = [
         (&["global @n1 s.files=/f"], "the mode global"),
         (&["twice apart s.files=/f"], "max_replicas_per_node"),
         (&["@n1 s.files=/f", "@n2 s.files=/g"], "no node suits"),
@@ -267,7 +265,6 @@ async fn path_that_cannot_have_its_data_is_refused() {
         (&["@n2 s.dir.data.db=/d"], "exclude node n1"),
         (&["s.dir.data.db=/d photos=/p"], "all their data (photos)"),
         (&["s.dir.data.db=/d s.files=/f", "photos=/p s.files=/f"], "must run on one node"),
-        (&["@n3"], "swarmctl upgrade"),
     ];
     for (services, expected) in table {
         refuse(&fixture, request(Compose, services), expected).await;
@@ -304,8 +301,7 @@ async fn deployment_only_warns_of_what_it_adds() {
         (["s.files=/g twice", "uploads=/u many twice typo db:1"], None),
     ] {
         let plan = accept(&fixture, request(Compose, &services)).await;
-        let is_risk = |text: &&String| plan.risks.iter().any(|risk| risk.to_string() == **text);
-        let warnings = Vec::from_iter(plan.warnings.iter().filter(|text| !is_risk(text)));
+        let warnings = plan.warnings;
         assert_eq!(warnings.len(), usize::from(expected.is_some()), "{services:?}: {warnings:?}");
         assert!(expected.is_none_or(|text| warnings[0].contains(text)), "{warnings:?}");
     }

@@ -29,15 +29,15 @@ async fn only_new_images_and_migrations_stop_for_the_written_data() {
         let before = fixture.store.state();
         let stopping = DeployStack { stops_for_saving: true, ..request(Docker, new) };
         let saving = accept(&fixture, stopping).await.saving;
-        let names = saving.data.iter().map(|data| match data.storage {
-            Storage::Node(_) => format!("{} on {}", data.name, data.hostname),
+        let names = saving.iter().flat_map(|plan| &plan.data).map(|data| match &data.storage {
+            Storage::Node { hostname, .. } => format!("{} on {hostname}", data.name),
             Storage::Member => format!("{} of a set", data.name),
             Storage::Shared | Storage::Bind | Storage::Missing => data.name.clone(),
         });
         assert_eq!(Vec::from_iter(names).join(", "), expected, "{old:?} to {new:?}");
         let is_stored = fixture.store.state().version() != before.version();
         assert_eq!(is_stored, expected.is_empty() && old != new, "{old:?} to {new:?}");
-        if !expected.is_empty() {
+        if let Some(saving) = saving {
             assert_eq!(saving.saved.deployment, u64::from(!old.is_empty()));
         }
     }

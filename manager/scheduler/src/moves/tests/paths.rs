@@ -1,20 +1,9 @@
 //! Restores of absolute paths. The services and their tasks have the numbers from 2, and run on node 1.
 
 use types::backup::RestoreKind;
-use types::feature_level::BACKUP_PATHS_LEVEL;
 
 use super::applications::application;
 use super::*;
-
-fn world(services: &[&str]) -> World {
-    let mut world = application(services);
-    for number in 1..=3 {
-        world.edit_node(number, |node| {
-            node.description.as_mut().unwrap().feature_level = BACKUP_PATHS_LEVEL;
-        });
-    }
-    world
-}
 
 impl World {
     /// Starts the restore of a service. Its number also serves as the ID of the move.
@@ -54,7 +43,7 @@ impl World {
 
 #[test]
 fn restore_of_a_path_stops_all_its_users_until_it_is_in_place() {
-    let mut world = world(&["/srv/a", "/srv/a/conf", "/srv", "/srv/ab"]);
+    let mut world = application(&["/srv/a", "/srv/a/conf", "/srv", "/srv/ab"]);
     world.restore_paths(2, "/srv/a", None).unwrap();
     world.report(1, MoveStep::Verified);
     world.plan_at(NOW_SECS);
@@ -68,7 +57,7 @@ fn restore_of_a_path_stops_all_its_users_until_it_is_in_place() {
 #[test]
 fn service_follows_its_paths_to_another_node_once_it_has_all_of_them() {
     let [lost, target] = [1, 3].map(NodeId::from_number);
-    let mut world = world(&["/shared", "/shared /own"]);
+    let mut world = application(&["/shared", "/shared /own"]);
     world.edit_node(1, |node| node.status.state = NodeState::Down);
     world.restore_paths(2, "/shared", Some(3)).unwrap();
     world.complete_on(3);
@@ -90,7 +79,7 @@ fn restore_only_takes_paths_that_its_service_writes() {
         ("", None, "no absolute path is selected"),
         ("/srv", Some(2), "also uses its paths on node n1"),
     ] {
-        let mut world = world(&["/srv /srv/a /etc", "/srv/conf"]);
+        let mut world = application(&["/srv /srv/a /etc", "/srv/conf"]);
         let error = world.restore_paths(2, paths, to).unwrap_err();
         assert!(error.contains(expected), "{paths}: {error}");
     }
@@ -99,7 +88,7 @@ fn restore_only_takes_paths_that_its_service_writes() {
 #[test]
 fn failover_leaves_the_volumes_of_a_service_that_a_path_ties_to_its_node() {
     for (sources, expected) in [("db", None), ("db /srv/a", Some("/srv/a keeps it on its node"))] {
-        let mut world = world(&[sources]);
+        let mut world = application(&[sources]);
         world.edit_node(1, |node| node.status.state = NodeState::Down);
         let request = RestoreRequest {
             subject: world.task(2).backup_subject(),

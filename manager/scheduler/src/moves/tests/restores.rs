@@ -177,7 +177,7 @@ fn restore_takes_the_volumes_that_the_snapshot_has() {
     let partial = plan(RestoreKind::Replace, None, "db", "db").unwrap();
     assert_eq!(Vec::from_iter(&partial.volumes), ["db"]);
     assert_eq!(crate::unrestored_volumes(&world.state, &partial), ["wal"]);
-    assert_eq!(partial.restore.unwrap().origin, None, "earlier versions can carry it out");
+    assert_eq!(partial.restore.unwrap().origin, None, "no name has changed");
     let renamed = plan(RestoreKind::Replace, None, "db", "old").unwrap();
     assert_eq!(renamed.restore.unwrap().saved_name("db"), "old");
     let copy = plan(RestoreKind::Copy, None, "old", "old").unwrap();

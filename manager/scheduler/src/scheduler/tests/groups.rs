@@ -111,21 +111,19 @@ fn first_task_selects_a_node_for_its_whole_group() {
 
 #[test]
 fn guest_only_runs_on_the_node_of_its_sidecar() {
-    // Only n2 has the volume `old`, and n3 has an earlier release.
-    let table: [(&[&str], &str, &str); 8] = [
+    // Only n2 has the volume `old`.
+    let table: [(&[&str], &str, &str); 7] = [
         (&["sidecar", "guest"], "n1 n1", ""),
         (&["sidecar", "guest @n2 replicated"], "n2 n2", ""),
         (&["sidecar", "guest old"], "n2 n2", ""),
         (&["sidecar @n1", "guest @n2"], "n1 -", "shares its network with a service on node n1"),
         (&["sidecar 3", "guest 3"], "n1 -", "insufficient resources on 1 node"),
         (&["sidecar @n1", "guest old"], "- -", "which has no node"),
-        (&["sidecar @n3", "guest"], "- -", "which has no node"),
         (&["sidecar foreign", "guest"], "n1 -", "does not exist"),
     ];
     for (services, nodes, reason) in table {
-        let mut world = World::with_nodes(3);
+        let mut world = World::with_nodes(2);
         world.add_volume(2, "old");
-        world.edit_node(3, |node| node.description.as_mut().unwrap().feature_level = 14);
         world.deploy(services);
         world.step();
         assert_eq!(world.plan_nodes(), nodes, "{services:?}");
@@ -168,7 +166,7 @@ fn group_waits_for_the_node_of_any_of_its_volumes() {
     }
 }
 
-/// Two services that an earlier version has placed on different nodes.
+/// Two services that were stored with tasks on different nodes.
 fn scattered(descriptions: [&str; 2]) -> World {
     let mut world = World::with_nodes(3);
     world.deploy(&descriptions);

@@ -2,16 +2,18 @@
 //! source tree (`new`), and downgraded again.
 
 mod ordinary_use;
+mod refusals;
 mod volumes;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::ensure;
 use harness::image::ImageRecipe;
 use harness::load::Load;
-use harness::{Lab, Probe, Programs, Signal, busybox, calls, released, skip, wait_ok};
+use harness::{Lab, Probe, Programs, Signal, busybox, calls, released, run, skip, wait_ok, words};
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
@@ -24,17 +26,13 @@ const PORT: u16 = 8080;
 /// Forms a swarm with the programs of the last release. Returns it with the old and the new
 /// programs, or `None` if the test is skipped.
 fn old_swarm() -> Option<(Lab, Programs, Programs)> {
-    swarm_of(&released::LAST)
-}
-
-fn swarm_of(release: &released::Release) -> Option<(Lab, Programs, Programs)> {
-    if let Some(reason) = release.unavailable() {
+    if let Some(reason) = released::unavailable() {
         skip(&reason);
         return None;
     }
     let mut lab = harness::lab()?;
     let new = lab.programs().clone();
-    let old = release.programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+    let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
     lab.install(old.clone());
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     lab.load_example("1").unwrap(); // The image `web:1`.
@@ -135,11 +133,15 @@ fn deploy(lab: &Lab) {
     lab.node(WORKER).run(&run);
 }
 
-/// Writes through each manager, and waits until the next one has that change.
+/// Writes through each manager, and waits until the next one has that change. Only the earlier
+/// `swarmctl` changes a swarm with managers of both releases.
 fn check_replication(lab: &Lab, step: &str) {
+    let old = released::programs(lab.programs(), Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
     for writer in 0..MANAGERS {
         let value = format!("{step}-through-{writer}");
-        lab.node(writer).run(&format!("service update -d --label-add step={value} web"));
+        let host = format!("unix://{}", lab.node(writer).socket().display());
+        let line = format!("-H {host} service update -d --label-add step={value} web");
+        run(Command::new(&old.swarmctl).args(words(&line))).unwrap();
         wait_ok("the change on another manager", || {
             let service = lab.node((writer + 1) % MANAGERS).try_run("service inspect web")?;
             ensure!(service.contains(&value), service);

@@ -5,7 +5,6 @@ mod postgres;
 use harness::backups::Storage;
 use harness::browser::Browser;
 use harness::dashboard::Dashboard;
-use harness::{Finished, released};
 
 use super::*;
 use crate::operation::dashboard::{audit_page, chromium};
@@ -67,28 +66,6 @@ fn volume_without_an_entry_returns_from_its_backup() {
     let output = laptop.run("rollback --data --yes");
     assert!(output.contains("shop_data  returns to the backup of"), "{output}");
     assert_eq!(data(manager), "row schema 1\n");
-}
-
-/// Such a manager would ignore the stop, and start the earlier program with the later data.
-#[test]
-fn manager_of_the_last_release_prevents_a_return() {
-    if let Some(reason) = released::LAST.unavailable() {
-        return harness::skip(&reason);
-    }
-    let Some(mut lab) = swarm() else { return };
-    let laptop = lose_row(&lab, |stack| stack);
-    let cache = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
-    lab.install(released::LAST.programs(lab.programs(), cache).unwrap());
-    let old = lab.add_node().unwrap();
-    lab.node(old).start_daemon().unwrap();
-    lab.join(old, "manager").unwrap();
-    lab.wait_nodes_ready(3);
-
-    laptop.refuses("rollback --data --yes", "upgrade all managers first");
-    let line = format!("-H unix://{} rollback --data --yes", lab.node(old).socket().display());
-    let direct = Finished::run(laptop.command(&laptop.swarmctl).args(words(&line)), "");
-    assert!(direct.code == 1 && direct.errors.contains("earlier version"), "{direct:#?}");
-    assert_eq!(history(lab.node(0)).len(), 2);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::ensure;
 use harness::clients::Client;
 use harness::site::Site;
 use harness::{Finished, run, short_or_long, wait_ok, words};
@@ -44,6 +45,10 @@ pub(super) fn mesh_swarm_continues(stored: &mut Stored) {
     if stored.expected("kept-logs").exists() {
         super::level14::project_and_logs_remain(stored, manager, MANAGER_OCTET);
     }
+    if stored.expected("trash").exists() {
+        super::level15::trash_and_address_remain(stored, manager, worker);
+    }
+    volumes_have_owners(stored, manager, worker);
     deployer_continues(stored, manager);
 
     // An automatic rollback is announced at once, unless another message has just been sent.
@@ -63,6 +68,21 @@ pub(super) fn mesh_swarm_continues(stored: &mut Stored) {
         ctl(&format!("service restore --yes --snapshot {snapshot} team_db")).unwrap();
         stored.wait_for_response(MANAGER_OCTET, PORT, "image-file\nsaved\n");
     }
+}
+
+/// Version 0.3.0 has stored no owners. A prune still keeps the volume of a service without tasks.
+fn volumes_have_owners(stored: &Stored, manager: usize, worker: usize) {
+    stored.ctl(manager, "service scale -q team_db=0").unwrap();
+    stored.ctl(worker, "volume create stray").unwrap();
+    wait_ok("a prune to remove the volume that no service mounts", || {
+        let has_task = !stored.ctl(manager, "service ps -q team_db")?.is_empty();
+        ensure!(!has_task, "the task is not removed yet");
+        let pruned = stored.ctl(worker, "volume prune --all --force")?;
+        ensure!(pruned.contains("Deleted: stray"), pruned);
+        Ok(())
+    });
+    stored.ctl(manager, "service scale -q team_db=1").unwrap();
+    stored.wait_for_response(MANAGER_OCTET, PORT, "image-file\ncurrent\n");
 }
 
 /// The deployer keeps its certificate and its grants, and gets no others.

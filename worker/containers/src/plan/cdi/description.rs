@@ -1,7 +1,7 @@
 //! Parses files of the Container Device Interface (CDI), which describe devices such as GPUs.
 //! Fields that containers do not use are ignored. A missing path becomes an empty text.
 
-use super::yaml::{self, Value};
+use super::value::{self, Value};
 
 pub(super) struct Description {
     /// `VENDOR/CLASS`.
@@ -60,7 +60,8 @@ pub(super) struct Hook {
 impl Description {
     /// Parses YAML or JSON.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let file = yaml::parse(text)?;
+        let document = value::parse(text)?;
+        let file = Value(&document);
         Ok(Self {
             kind: file.required("kind", Value::text)?,
             devices: file.or_default("devices", |devices| devices.list(parse_device))?,

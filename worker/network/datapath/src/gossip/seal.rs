@@ -23,7 +23,7 @@ const HEADER_BYTES: usize = 1 + HINT_BYTES;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
 
-/// The start of each nonce, whose other 18 bytes are random. In earlier versions all 24 are.
+/// The start of a nonce that offers short packets. Its other 18 bytes are random.
 const SHORT_PACKETS_MARK: &[u8] = b"short1";
 
 // These labels are part of the protocol: all nodes must derive the same values with them.
@@ -126,7 +126,7 @@ fn signature_nonce(content: &[u8]) -> XNonce {
 }
 
 /// Whether the sender of a sealed packet can read short ones. The nonce says so, because it is
-/// authenticated, and the only part of a packet in which earlier versions accept any value.
+/// authenticated and can have any value.
 pub(super) fn offers_short_packets(packet: &[u8]) -> bool {
     packet.get(HEADER_BYTES..).is_some_and(|nonce| nonce.starts_with(SHORT_PACKETS_MARK))
 }

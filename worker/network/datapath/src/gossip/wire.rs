@@ -12,8 +12,8 @@
 //! A pings B               sealed, because the last ping had no response
 //! ```
 //!
-//! Nodes of earlier versions cannot read short packets. Their sealed packets show that, see
-//! [`seal::offers_short_packets`].
+//! A node that does not know the sender as a peer yet cannot read its short packets. Its sealed
+//! responses show that, see [`seal::offers_short_packets`].
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn node_of_an_earlier_version_only_gets_sealed_packets() {
+    fn node_that_withdraws_its_offer_only_gets_sealed_packets() {
         let [mut a, mut b] = [1, 2].map(node);
         a.probe(&mut b);
         let random_nonce = [9; 24];

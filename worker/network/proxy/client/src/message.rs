@@ -78,10 +78,10 @@ pub struct Response {
     /// Why the process cannot start; empty if it can.
     #[prost(string, tag = "5")]
     pub failure: String,
-    /// Absent if it was not requested, or if the process is of a release without an access log.
+    /// Absent if it was not requested.
     #[prost(message, optional, tag = "6")]
     pub log: Option<LogPage>,
-    /// False for a process of a release that ignores the guards and redirects of routes.
+    // previous release: unless this is true, its daemon sends no protected hosts after a rollback.
     #[prost(bool, tag = "7")]
     pub knows_guards: bool,
     /// The failed and slow requests since the previous response.

@@ -26,8 +26,6 @@ pub(crate) struct Process {
     peer: PeerProcess,
     /// Checksum of its program; empty before its first response.
     pub(crate) release: String,
-    /// See [`Response::knows_guards`].
-    knows_guards: bool,
     sent: Desired,
     /// The ports that were last sent to it, each with whether it is for TLS.
     listeners: Option<Vec<(u32, bool)>>,
@@ -48,7 +46,6 @@ impl Process {
             peer: PeerProcess::of(&stream),
             channel: Channel::new(stream),
             release: String::new(),
-            knows_guards: false,
             sent: Desired::default(),
             listeners: None,
             warnings: Vec::new(),
@@ -70,9 +67,7 @@ impl Process {
         if !greeting.failure.is_empty() {
             return Err(io::Error::other(printable(&greeting.failure)));
         }
-        let found =
-            Self::find(socket, kept)?.ok_or_else(|| io::Error::other("it exited immediately"))?;
-        Ok(Self { knows_guards: greeting.knows_guards, ..found })
+        Self::find(socket, kept)?.ok_or_else(|| io::Error::other("it exited immediately"))
     }
 
     /// Fetches the listening sockets and the keys that an earlier daemon gave it.
@@ -80,7 +75,6 @@ impl Process {
         let request = Request { wants_handover: true, ..Request::default() };
         let (response, listeners) = self.request(request, &[]).await?;
         ports.adopt(listeners);
-        self.knows_guards = response.knows_guards;
         self.sent.keys = response.keys.map(Arc::new);
         Ok(self.sent.keys.clone())
     }
@@ -91,9 +85,8 @@ impl Process {
         let is_first = previous.table.is_none();
         let wants_status = desired.status_call_number != previous.status_call_number;
         let sends_nodes = is_first || desired.unreachable_nodes != previous.unreachable_nodes;
-        let table = changed(&desired.table, &previous.table).cloned();
         let request = Request {
-            table: if self.knows_guards { table } else { table.map(Table::without_guarded_hosts) },
+            table: changed(&desired.table, &previous.table).cloned(),
             keys: changed(&desired.keys, &previous.keys)
                 .map(|keys| keys.without_known_pems(&previous.keys.unwrap_or_default())),
             lost: sends_nodes.then(|| LostNodes { nodes: desired.unreachable_nodes.to_vec() }),
@@ -118,7 +111,7 @@ impl Process {
         Ok(())
     }
 
-    /// `None` if the process is of a release without an access log.
+    /// `None` if the response has no valid page.
     pub(crate) async fn read_log(&mut self, after: LogPosition) -> io::Result<Option<LogPage>> {
         let request = Request { log_after: Some(after), ..Request::default() };
         let (response, _) = self.request(request, &[]).await?;

@@ -139,7 +139,7 @@ impl Service {
         let Some(process) = &mut self.process else { return Ok(empty) };
         match process.read_log(after).await {
             Ok(Some(page)) => Ok(page),
-            Ok(None) => Err(Error::Failed("its proxy has an earlier version".to_owned())),
+            Ok(None) => Err(Error::Failed("its proxy has sent an invalid access log".to_owned())),
             Err(error) => {
                 tracing::warn!(%error, "lost the proxy process");
                 end(&mut self.process).await;

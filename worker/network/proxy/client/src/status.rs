@@ -89,7 +89,7 @@ pub enum FailureKind {
     NoTask = 4,
     Overloaded = 5,
     Timeout = 6,
-    // A process of 0.4.0 sends 7 for a visitor who has given up, which decodes as `Unknown`.
+    // The number 7 is reserved.
     MissingPasswords = 8,
 }
 

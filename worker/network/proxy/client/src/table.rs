@@ -1,7 +1,5 @@
 //! The routes of a proxy, and the tasks behind them.
 
-use std::collections::HashSet;
-
 use prost::Message;
 
 /// Everything that a proxy needs apart from the TLS certificates and their keys.
@@ -114,24 +112,6 @@ impl Route {
     }
 }
 
-impl Table {
-    /// The table for a process that would ignore guards and redirects. It lacks their hosts, and the
-    /// wildcards to which requests for these hosts would fall.
-    pub(crate) fn without_guarded_hosts(mut self) -> Self {
-        let mut hosts = HashSet::new();
-        for route in self.services.iter().flat_map(|service| &service.routes) {
-            if route.is_guarded() || route.redirect.is_some() {
-                hosts.insert(route.host.clone());
-                hosts.extend(route.host.split_once('.').map(|(_, parent)| format!("*.{parent}")));
-            }
-        }
-        for service in &mut self.services {
-            service.routes.retain(|route| !hosts.contains(&route.host));
-        }
-        self
-    }
-}
-
 /// How requests are divided between stable tasks and candidates, which run the new version.
 #[derive(Clone, PartialEq, Message)]
 pub struct Trial {
@@ -155,22 +135,4 @@ pub struct Match {
     pub name: String,
     #[prost(string, tag = "3")]
     pub value: String,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_process_has_no_route_for_a_protected_host() {
-        let route = |host: &str| Route { host: host.into(), ..Route::default() };
-        let admin = Route { path: "/admin".into(), passwords: Some("s".into()), ..route("a.test") };
-        let service = |routes| RoutedService { routes, ..RoutedService::default() };
-        let table = |services| Table { services, ..Table::default() };
-        let open = vec![route("a.test"), route("*.test"), route("b.test")];
-        assert_eq!(
-            table(vec![service(open), service(vec![admin])]).without_guarded_hosts(),
-            table(vec![service(vec![route("b.test")]), service(vec![])])
-        );
-    }
 }

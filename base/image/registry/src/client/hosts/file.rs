@@ -77,14 +77,12 @@ impl HostsFile {
     /// Reads the file, if it exists.
     pub(super) fn read(path: &Path) -> Result<Option<Self>, Error> {
         let invalid = |reason: String| Error::Settings { path: path.to_owned(), reason };
-        let content = match std::fs::read_to_string(path) {
-            Ok(content) => content,
+        let text = match std::fs::File::open(path).and_then(types::text_file::read) {
+            Ok(text) => text,
             Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(None),
             Err(error) => return Err(invalid(error.to_string())),
         };
-        // Editors on Windows can add a byte order mark.
-        let text = types::text_file::without_mark(&content);
-        Self::parse(text).map(Some).map_err(|error| {
+        Self::parse(&text).map(Some).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let line = text[..offset].lines().count().max(1);
             invalid(format!("line {line}: {}", error.message()))

@@ -72,7 +72,7 @@ fn invalid_settings_are_errors_without_the_password() {
 /// Runs the handshake with a fake proxy. `script` has each expected request with its response.
 async fn handshake(proxy: &str, script: &[(&[u8], &[u8])]) -> std::io::Result<()> {
     let proxy = Proxy::parse(proxy).expect("a valid proxy");
-    let (mut client, mut server) = tokio::io::duplex(1024);
+    let (client, mut server) = tokio::io::duplex(1024);
     let serve = async {
         for (request, response) in script {
             let mut received = vec![0; request.len()];
@@ -82,8 +82,8 @@ async fn handshake(proxy: &str, script: &[(&[u8], &[u8])]) -> std::io::Result<()
         }
     };
     let target = origin("https://reg.example");
-    let (result, ()) = tokio::join!(proxy.tunnel(&mut client, &target), serve);
-    result
+    let (result, ()) = tokio::join!(proxy.tunnel(Box::new(client), &target), serve);
+    result.map(drop)
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn http_proxies_tunnel_with_connect() {
     handshake(proxy, &[(request, accepted)]).await.expect("the proxy accepts");
     let refused = b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n";
     let error = handshake(proxy, &[(request, refused)]).await.expect_err("refused");
-    assert!(error.to_string().contains("407 Proxy"), "{error}");
+    assert!(error.to_string().contains("authorization required"), "{error}");
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn socks_handshake_logs_in_sends_the_name_and_reports_refusals() {
     handshake("socks5://a:b@proxy.example", &script).await.expect("the proxy accepts");
     // The proxy needs no authentication, and replies with code 5: connection refused.
     let script: [(&[u8], &[u8]); 2] =
-        [(b"\x05\x01\x00", b"\x05\x00"), (connect, b"\x05\x05\x00\x01")];
+        [(b"\x05\x01\x00", b"\x05\x00"), (connect, b"\x05\x05\x00\x01\x00\x00\x00\x00\x00\x00")];
     let result = handshake("socks5://proxy.example", &script).await;
-    assert!(result.expect_err("refused").to_string().contains("code 5"));
+    assert!(result.expect_err("refused").to_string().contains("connection refused"));
 }

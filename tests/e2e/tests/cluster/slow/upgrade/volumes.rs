@@ -1,12 +1,11 @@
-//! Volumes of earlier releases stay where they are, and belong to their services after an upgrade.
+//! Volumes of the last release stay where they are, and belong to their services after an upgrade.
 
 use anyhow::ensure;
 use harness::busybox::PROGRAM;
 use harness::image::ImageRecipe;
-use harness::released::{self, Release};
 use harness::{Lab, wait_ok};
 
-use super::{MANAGER, MANAGERS, WORKER, WORKERS, container_pids, install, swarm_of};
+use super::{MANAGER, MANAGERS, WORKER, WORKERS, container_pids, install, old_swarm};
 
 /// Each service with its volume and its node. The volume `shared` is split between two nodes.
 const SERVICES: [(&str, &str, usize); 4] = [
@@ -45,16 +44,7 @@ fn volumes_by_node(lab: &Lab) -> Vec<String> {
 
 #[test]
 fn upgrade_restarts_no_task_and_moves_no_volume() {
-    volumes_stay(&released::LAST);
-}
-
-#[test]
-fn volumes_without_owners_get_them_in_an_upgrade() {
-    volumes_stay(&released::V0_3_0);
-}
-
-fn volumes_stay(release: &Release) {
-    let Some((mut lab, old, new)) = swarm_of(release) else { return };
+    let Some((mut lab, old, new)) = old_swarm() else { return };
     // A restart of a daemon must not replace its tasks, however slow the machine is.
     lab.node(MANAGER).run("update --replace-after 2m --disconnect-grace 3m");
     deploy(&lab);

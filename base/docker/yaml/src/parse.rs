@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, options};
 
-use crate::node::{Map, Node, Tag, Value};
-use crate::problem::{NO_KEY_PATH, Position, Problems, SourceFile};
+use crate::node::{Map, Node, Position, SourceFile, Tag, Value};
 
 /// Maximum depth of nested maps and lists. Applications need about ten.
 const DEPTH_MAX: usize = 64;
@@ -17,41 +16,43 @@ const NO_ANCHOR: usize = 0;
 
 /// A text costs one more value per this many bytes. So the limit on values also limits the memory
 /// of texts that aliases repeat.
-pub(crate) const TEXT_BYTES_PER_VALUE: usize = 64;
+pub const TEXT_BYTES_PER_VALUE: usize = 64;
 
-/// The number of values that the files of an application can still have.
-pub(crate) struct Budget(Cell<usize>);
+/// The number of values that a group of files can still have.
+pub struct Budget {
+    available: Cell<usize>,
+    limit: usize,
+}
 
 impl Budget {
-    pub(crate) const VALUES_MAX: usize = 100_000;
-
-    pub(crate) fn new() -> Self {
-        Self(Cell::new(Self::VALUES_MAX))
+    pub fn new(limit: usize) -> Self {
+        Self { available: Cell::new(limit), limit }
     }
 
     /// Deducts values from the budget. Fails, and empties the budget, if it does not suffice.
-    pub(crate) fn spend(&self, values: usize) -> Result<(), String> {
-        let available = self.0.get();
-        self.0.set(available.saturating_sub(values));
+    pub fn spend(&self, values: usize) -> Result<(), String> {
+        let available = self.available.get();
+        self.available.set(available.saturating_sub(values));
         if values <= available {
             return Ok(());
         }
-        let limit = Self::VALUES_MAX;
+        let limit = self.limit;
         Err(format!("the files have more than {limit} values, including those that aliases repeat"))
     }
 }
 
-/// Parses the documents of a file. `None` if it is not valid YAML or exceeds a limit.
-pub(crate) fn documents(
+/// Parses the documents of a file. `None` if it is not valid YAML or exceeds a limit. `report`
+/// receives the reason, and also errors after which the file can be read on, such as a repeated key.
+pub fn documents(
     text: &str,
     file: &Arc<SourceFile>,
     budget: &Budget,
-    problems: &Problems,
+    report: &dyn Fn(&Position, &str),
 ) -> Option<Vec<Node>> {
     let mut builder = Builder {
         file,
         budget,
-        problems,
+        report,
         frames: vec![],
         anchors: HashMap::new(),
         documents: vec![],
@@ -66,7 +67,7 @@ pub(crate) fn documents(
             Err(error) => Some((builder.position(*error.marker()), explain(text, &error))),
         };
         if let Some((position, message)) = failure {
-            problems.error(&position, NO_KEY_PATH, message);
+            report(&position, &message);
             return None;
         }
     }
@@ -113,7 +114,7 @@ fn too_deep() -> String {
 struct Builder<'a> {
     file: &'a Arc<SourceFile>,
     budget: &'a Budget,
-    problems: &'a Problems,
+    report: &'a dyn Fn(&Position, &str),
     /// Maps and lists that are not complete yet.
     frames: Vec<Frame>,
     /// The values that aliases can repeat, by the ID of their anchor.
@@ -168,6 +169,7 @@ impl Builder<'_> {
     fn handle_event(&mut self, event: Event, position: &Position) -> Result<(), String> {
         match event {
             Event::Scalar { value, style, anchor_id, tag, .. } => {
+                types::text_file::check_value(&value)?;
                 let is_plain = matches!(style, ScalarStyle::Plain { .. });
                 // A standard tag keeps the value a text, as in `!!str null`.
                 let is_typed = tag.as_deref().is_some_and(granit_parser::Tag::is_yaml_core_schema);
@@ -265,7 +267,7 @@ impl Builder<'_> {
             Value::Null | Value::Text(_) => {
                 let message =
                     "<< merges the keys of a map: use an alias, such as \"<<: *defaults\"";
-                self.problems.error(&source.position, NO_KEY_PATH, message);
+                (self.report)(&source.position, message);
                 Ok(())
             }
         }
@@ -304,7 +306,7 @@ impl Builder<'_> {
                 if let Some(first) = map.get(&name) {
                     let line = first.position.line;
                     let message = format!("key {name:?} is already defined in line {line}");
-                    self.problems.error(&position, NO_KEY_PATH, message);
+                    (self.report)(&position, &message);
                     return Ok(());
                 }
                 // Messages point to the key, because its value can start in a later line.

@@ -1,0 +1,96 @@
+//! Keeps this client from changing a swarm whose managers are of an earlier release. They would
+//! ignore the settings that they do not know, and report success.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use proto::control::control_client::ControlClient;
+use proto::control::{Filter, ListNodesRequest};
+use proto::convert::NodeView;
+use proto::rpc;
+use proto::rpcs::control;
+use tokio::sync::OnceCell;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tonic::metadata::MetadataValue;
+use tonic::transport::{Channel, Error};
+use tower::{Service, ServiceExt as _};
+use types::feature_level::{FEATURE_LEVEL, of_node};
+use types::node::NodeState;
+
+use crate::connection::stale::ControlChannel;
+use crate::output;
+
+/// The changes that `upgrade` and `node add` need, which contain no new settings.
+const ALWAYS_ALLOWED: [&str; 4] = [
+    control::CREATE_JOIN_TOKEN.path,
+    control::REMOVE_JOIN_TOKEN.path,
+    control::UPDATE_NODE.path,
+    control::REMOVE_NODE.path,
+];
+
+/// A channel for the control API that checks the managers before the first change.
+#[derive(Clone, Debug)]
+pub(crate) struct CheckedChannel {
+    pub(crate) inner: ControlChannel,
+    /// Set once the managers have passed the check. All clients of a connection share it.
+    pub(crate) checked: Arc<OnceCell<()>>,
+}
+
+impl Service<Request<Body>> for CheckedChannel {
+    type Response = Response<Body>;
+    type Error = Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Error>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let Self { inner, checked } = self.clone();
+        let path = request.uri().path();
+        let needs_check = proto::changes_cluster(path) && !ALWAYS_ALLOWED.contains(&path);
+        async move {
+            let check = || check_managers(inner.channel.clone());
+            if needs_check && let Err(status) = checked.get_or_try_init(check).await {
+                return Ok(status.into_http());
+            }
+            let response = inner.oneshot(request).await?;
+            if response.headers().contains_key(proto::RAISED_KEY) {
+                output::note(
+                    "The swarm now uses a feature of this release, so `swarmctl upgrade --rollback` \
+                     is no longer possible.",
+                );
+            }
+            Ok(response)
+        }
+        .boxed()
+    }
+}
+
+async fn check_managers(channel: Channel) -> Result<(), Status> {
+    // The answer of one manager suffices, and does not wait for a leader.
+    let client = ControlClient::new(rpc::Channel::new(channel))
+        .with_metadata(proto::STALE_KEY, MetadataValue::from_static("true"));
+    let filters = vec![Filter { key: "role".to_owned(), value: "manager".to_owned() }];
+    let managers = client.list_nodes(ListNodesRequest { filters }).await?.into_views();
+    check_levels(&managers.map_err(|error| Status::internal(error.to_string()))?)
+}
+
+/// A manager that is down serves no request. The others refuse a new feature while it is a member.
+fn check_levels(managers: &[NodeView]) -> Result<(), Status> {
+    let running = managers.iter().filter(|view| view.node.status.state != NodeState::Down);
+    let mut nodes = running.map(|view| &view.node);
+    match nodes.find(|node| of_node(node).is_some_and(|level| level < FEATURE_LEVEL)) {
+        None => Ok(()),
+        Some(node) => Err(Status::failed_precondition(format!(
+            "manager {} has version {}, so this later swarmctl only reads, upgrades and adds nodes: \
+             run `swarmctl upgrade`, or use the swarmctl of that version",
+            node.hostname(),
+            node.engine_version()
+        ))),
+    }
+}

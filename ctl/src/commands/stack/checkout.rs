@@ -1,0 +1,253 @@
+//! Reads and plans the deployment of Compose files, with all that only the client can know about it:
+//! builds, mounted files, and what the nodes have outside of the swarm.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::Project;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::error::Error;
+use ctl_client::output;
+use ctl_local::build::deployment::Goal;
+use ctl_local::volume::paths::{risks_of_local_copy, written_paths};
+use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages};
+use types::access::ClientRole;
+use types::node::NodeState;
+use types::risk::Risk;
+use types::stack::Rules;
+use types::stack::home::Survey;
+use types::{ChangePlan, ServiceSpec, StackSpec};
+
+use super::builds::{StackBuilds, Unbuilt};
+use super::deployment::{Question, confirm};
+use super::draft::{Draft, Plan};
+use super::files::Files;
+use super::notes::Notes;
+use super::predecessors::Predecessors;
+use super::request::{DeployFlags, plan_or_problems, set_spec};
+use super::stored::{Choice, Stored};
+use super::transfer::{IfChanged, Transfer, specs};
+use super::{commit, failure, survey};
+
+/// The Compose files that the options of a command name.
+pub(super) struct FileSource<'a> {
+    pub(super) host: &'a Host,
+    pub(super) flags: &'a DeployFlags,
+    pub(super) choice: Choice,
+    /// The node that the user has named for a new stack.
+    pub(super) node: Option<String>,
+}
+
+/// The Compose files of a deployment, after they were read.
+pub(super) struct Checkout {
+    pub(super) project: Project,
+    /// Lists the services in the order of `project`.
+    pub(super) spec: StackSpec,
+    /// The services that the stack had when the files were read.
+    pub(super) deployed: Vec<ServiceSpec>,
+    /// By the name of each service whose image a plan has not built.
+    pub(super) unbuilt: BTreeMap<String, Unbuilt>,
+    notes: Notes,
+    predecessors: Predecessors,
+    if_changed: IfChanged,
+}
+
+impl FileSource<'_> {
+    pub(super) async fn read(self, goal: Goal, question: Question) -> Result<Draft, Error> {
+        let Self { host, flags, choice, .. } = self;
+        let files = flags.files(choice)?;
+        let is_named_by_directory = files.is_named_by_directory();
+        let (connection, stored, mut project) = load(host, files).await?;
+        let rules = choice.rules(stored.rules);
+        let deployed = stored.deployed.services;
+        let builds = StackBuilds::new(&project, &deployed, stored.reusable_builds);
+        let notes = Notes::of(&project, stored.notes).await;
+        let mistake =
+            notes.other_application(&project, &deployed).filter(|_| is_named_by_directory);
+        output::warnings(mistake.as_slice());
+
+        let mut predecessors = Predecessors::default();
+        let mut survey = Survey::default();
+        if host.role()? == Some(ClientRole::Deployer) {
+            flags.rename_for_deployer(&mut project);
+        } else if rules == Rules::Compose {
+            predecessors = Predecessors::find(host, &connection, &project, &deployed).await?;
+            survey = survey::of_new_paths(&connection, &project.stack(), &deployed).await?;
+            survey.docker_nodes.extend(&predecessors.docker_nodes);
+        }
+        let mut checkout = Checkout {
+            spec: project.stack(),
+            project,
+            deployed,
+            unbuilt: BTreeMap::new(),
+            notes,
+            predecessors,
+            if_changed: flags.if_changed(),
+        };
+        let stack = checkout.project.name.clone();
+        if choice == Choice::StoredOr(Rules::Compose) && rules == Rules::Docker {
+            output::note(format!(
+                "Stack {stack} keeps Docker's rules: `--rules compose` converts it."
+            ));
+        }
+        if !choice.is_of_stack_command() && !flags.prune && mistake.is_none() {
+            checkout.warn_of_leftovers();
+        }
+        // This precedes the builds, which would take the names of the other application's images.
+        let is_doubtful = mistake.is_some() || checkout.predecessors.needs_consent();
+        if is_doubtful && goal == Goal::Deploy && question == Question::AboutRisks {
+            confirm().await?;
+        }
+
+        let Checkout { project, spec, notes, unbuilt, .. } = &mut checkout;
+        let commit = commit::of(&project.directory).await;
+        let images = builds.run(&connection, project, flags, goal, spec, notes).await?;
+        *unbuilt = images.unbuilt;
+        let request = DeployStackRequest {
+            changes_rules: stored.rules.is_some_and(|present| present != rules),
+            builds: images.records.iter().map(Into::into).collect(),
+            commit: commit.as_ref().map(Into::into),
+            node: self.node,
+            survey: Some((&survey).into()),
+            ..flags.request(&connection, spec).await?
+        };
+        Ok(Draft { connection, stack, request, checkout: Some(checkout) })
+    }
+}
+
+/// Reads the files in the way that the stored state of their stack demands.
+async fn load(host: &Host, mut files: Files) -> Result<(Connection, Stored, Project), Error> {
+    let lookup = async {
+        let connection = host.connect().await?;
+        let stored = files.find_stack(&connection).await?;
+        Ok((connection, stored))
+    };
+    let found: Result<_, Error> = Box::pin(lookup).await;
+    match found {
+        Ok((connection, stored)) => {
+            let project = files.load(stored.clone())?;
+            Ok((connection, stored, project))
+        }
+        // Errors in the files are also reported without a swarm.
+        Err(error) => match files.load(Stored::default()) {
+            Err(in_files) => Err(Error::Several(vec![in_files, error])),
+            Ok(_) => Err(error),
+        },
+    }
+}
+
+impl Checkout {
+    /// The deployed services that the files lack.
+    pub(super) fn unlisted(&self) -> BTreeSet<&str> {
+        let mut names: BTreeSet<_> = self.deployed.iter().map(|spec| spec.name.as_str()).collect();
+        for listed in &self.spec.services {
+            names.remove(listed.name.as_str());
+        }
+        names
+    }
+
+    fn warn_of_leftovers(&mut self) {
+        let leftovers = self.unlisted();
+        if leftovers.is_empty() {
+            return;
+        }
+        let warning = format!(
+            "warning: stack {} keeps services that the files lack or do not enable ({}): --prune \
+             removes them",
+            self.project.name,
+            failure::list(&leftovers)
+        );
+        if self.notes.add(&warning) {
+            output::note(warning);
+        }
+    }
+
+    /// Plans the deployment. The `request` gets the spec with the versions of the mounted files,
+    /// the nodes of their volumes, and the notes.
+    #[boxed::local_future]
+    pub(super) async fn plan(
+        &mut self,
+        connection: &Connection,
+        request: &mut DeployStackRequest,
+    ) -> Result<Plan, Error> {
+        let mut transfer = Transfer::list(&self.project, &self.deployed, &mut self.spec).await?;
+        let mut changes = self.dry_run(connection, request).await?;
+        let has_changed_spec = transfer
+            .compare(connection, &request.volume_nodes, self.if_changed, &mut self.spec)
+            .await?;
+        if has_changed_spec {
+            changes = self.dry_run(connection, request).await?;
+        }
+        transfer.of_docker.clone_from(&self.predecessors.sent);
+        let Self { project, deployed, spec, notes, .. } = &*self;
+        transfer.in_specs = specs::verdicts(project, deployed, &spec.services, &changes, notes);
+        changes.warnings.extend(transfer.warnings(&mut self.notes));
+        request.notes = Some((&self.notes.present).into());
+        // The managers do not know the mounts of local containers.
+        let local_writers = self.local_writers(connection, &changes).await?;
+        changes.risks.extend(self.predecessors.risks.iter().cloned().chain(local_writers));
+        Ok(Plan { changes, transfer })
+    }
+
+    async fn dry_run(
+        &self,
+        connection: &Connection,
+        request: &mut DeployStackRequest,
+    ) -> Result<ChangePlan, Error> {
+        set_spec(request, &self.spec)?;
+        let mut dry_run = DeployStackRequest { dry_run: true, ..request.clone() };
+        let control = connection.control();
+        let mut response = control.deploy_stack(dry_run.clone()).await?;
+        let lacks_images = !response.problems.is_empty()
+            && response.problems.iter().all(|problem| self.is_about_unbuilt_image(problem));
+        // Unbuilt images have no digest, so the plan is repeated without resolving tags.
+        if lacks_images {
+            dry_run.set_resolve_images(ResolveImages::Never);
+            response = control.deploy_stack(dry_run).await?;
+        }
+        // The files are compared with the nodes of the first dry run, so later requests keep them.
+        if request.volume_nodes.is_empty() {
+            request.volume_nodes = std::mem::take(&mut response.volume_nodes);
+        }
+        let mut plan = plan_or_problems(&self.project, response)?;
+        if lacks_images {
+            let warning = "tags are not resolved to digests, because some images are not built yet";
+            plan.warnings.push(warning.to_owned());
+        }
+        Ok(plan)
+    }
+
+    fn is_about_unbuilt_image(&self, problem: &ObjectProblem) -> bool {
+        self.unbuilt.contains_key(&problem.name) && problem.field.ends_with("ContainerSpec.Image")
+    }
+
+    /// The risks of the local containers on the nodes of the planned tasks, if they use a path to
+    /// which the stack has not written so far.
+    async fn local_writers(
+        &self,
+        connection: &Connection,
+        plan: &ChangePlan,
+    ) -> Result<Vec<Risk>, Error> {
+        let [old, new] = [&self.deployed, &self.spec.services]
+            .map(|specs| written_paths(specs.iter().map(|spec| &*spec.task)));
+        let paths = &new - &old;
+        if paths.is_empty() {
+            return Ok(vec![]);
+        }
+        let hostnames: BTreeSet<_> = plan.tasks.iter().map(|task| &task.node).collect();
+        let mut nodes = ctl_client::flags::node::nodes(connection).await?;
+        nodes.retain(|node| {
+            node.status.state == NodeState::Ready && hostnames.contains(&node.hostname())
+        });
+        let mut found = vec![];
+        for node in nodes {
+            let hostname = node.hostname();
+            match risks_of_local_copy(connection, &node, &self.spec, &paths).await {
+                Ok(risks) => found.extend(risks),
+                Err(error) => output::note(format!(
+                    "warning: cannot check the bind mounts of node {hostname} for other writers: {error}"
+                )),
+            }
+        }
+        Ok(found)
+    }
+}

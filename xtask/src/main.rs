@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 
 mod architecture;
+mod bans;
 mod bench;
 mod build;
 mod chaos;

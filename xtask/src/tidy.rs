@@ -54,7 +54,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         if name != STYLE_RULES {
             style::check(&name, &text, &mut errors);
         }
-        architecture::check_source(&name, &text, &mut errors);
+        crate::bans::check_source(&name, &text, &mut errors);
         circles::add_file(&mut crates, &name, &text);
         tests.add_source(&name, &text);
     }

@@ -57,7 +57,7 @@ pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
         let local = layout.local(path);
         let containing = local.ancestors().filter_map(|outer| by_local.get_key_value(outer));
         let (outer_local, &outer) = containing.last().expect("a path is among its ancestors");
-        let Place { volume, mut parts } = layout.place(outer);
+        let Location { volume, mut parts } = layout.place(outer);
         parts.extend(relative(outer_local, &local).parts);
         // The managers refuse a new parent by its name, which does not show that `..` contains `.`.
         if outer.base != path.base
@@ -82,7 +82,7 @@ pub(crate) fn assign_volumes(context: &Context, project: &mut Project) {
 }
 
 /// A volume, and the components of a path in it.
-struct Place {
+struct Location {
     volume: String,
     parts: Vec<String>,
 }
@@ -129,10 +129,10 @@ impl<'a> Layout<'a> {
     }
 
     /// Where an outermost path is kept.
-    fn place(&self, path: &ProjectPath) -> Place {
+    fn place(&self, path: &ProjectPath) -> Location {
         if let Some(outer) = self.existing_directory(path).filter(|outer| outer != path) {
             let parts = path.parts[outer.parts.len()..].to_vec();
-            return Place { volume: outer.volume(self.stack), parts };
+            return Location { volume: outer.volume(self.stack), parts };
         }
         let is_file = match self.context.source.is_file(&self.local(path)) {
             Ok(is_file) => is_file,
@@ -141,9 +141,9 @@ impl<'a> Layout<'a> {
             Err(_) => self.deployed_files.contains(path.file_subpath().as_str()),
         };
         if is_file {
-            Place { volume: files_volume(self.stack), parts: vec![path.file_subpath()] }
+            Location { volume: files_volume(self.stack), parts: vec![path.file_subpath()] }
         } else {
-            Place { volume: path.volume(self.stack), parts: vec![] }
+            Location { volume: path.volume(self.stack), parts: vec![] }
         }
     }
 }

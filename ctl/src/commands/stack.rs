@@ -24,6 +24,7 @@ mod predecessors;
 mod progress;
 mod promote;
 mod ps;
+mod question;
 mod report;
 mod request;
 mod rm;

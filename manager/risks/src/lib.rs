@@ -65,12 +65,12 @@ enum Trigger {
     MoreReplicas,
     SecondReplica,
     /// The harm needs no further update.
-    None(Standing),
+    None(Origin),
 }
 
 /// The cause of a hazard that no update sets off, and which is therefore only reported once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum Origin {
     /// The service has the order start-first, and writes to a bind mount.
     StartFirst,
     /// The runs of a job can overlap.

@@ -13,7 +13,7 @@ use types::volume::WRITERS_LABEL;
 use volumes::runs_on_one_node;
 
 use crate::row::Row;
-use crate::{Hazard, Standing, Table, Tables, Trigger, admits, task_count};
+use crate::{Hazard, Origin, Table, Tables, Trigger, admits, task_count};
 
 pub(crate) fn hazards<'s>(table: &Table<'s>, row: &Row<'s>) -> Vec<Hazard> {
     // Shared storage is meant for several writers, but the files of PostgreSQL are not.
@@ -36,7 +36,7 @@ fn hazard(trigger: Trigger, row: &Row<'_>, writers: &str, remedy: &str) -> Hazar
     if row.is_bind() {
         // A bind mount has no labels with which a user could accept the risk, so it is named once.
         let trigger = if trigger == Trigger::Replacement {
-            Trigger::None(Standing::StartFirst)
+            Trigger::None(Origin::StartFirst)
         } else {
             trigger
         };
@@ -61,7 +61,7 @@ fn overlap(row: &Row<'_>) -> Option<Hazard> {
         let writers = format!("several runs of job {name}");
         let remedy = "set the overlap of its schedule to forbid";
         return (spec.schedule.as_ref()?.overlap == Overlap::Allow)
-            .then(|| hazard(Trigger::None(Standing::OverlappingRuns), row, &writers, remedy));
+            .then(|| hazard(Trigger::None(Origin::OverlappingRuns), row, &writers, remedy));
     }
     let orders = match (spec.update_config.order, spec.rollback_config.order) {
         (StartFirst, StartFirst) => "update and rollback order",
@@ -130,7 +130,7 @@ fn other_service(table: &Table<'_>, row: &Row<'_>) -> Option<Hazard> {
     } else {
         "remove one of them, or give it another volume or a read-only mount"
     };
-    Some(hazard(Trigger::None(Standing::OtherService), row, &writers, remedy))
+    Some(hazard(Trigger::None(Origin::OtherService), row, &writers, remedy))
 }
 
 fn local_container(row: &Row<'_>) -> Option<Hazard> {
@@ -140,7 +140,7 @@ fn local_container(row: &Row<'_>) -> Option<Hazard> {
     let hostname = past.node.hostname();
     let writers = format!("service {} and a local container on node {hostname}", row.name());
     let remedy = format!("remove the container, which `swarmctl ps --all --node {hostname}` lists");
-    Some(hazard(Trigger::None(Standing::LocalContainer), row, &writers, &remedy))
+    Some(hazard(Trigger::None(Origin::LocalContainer), row, &writers, &remedy))
 }
 
 /// The services of a stack may share a volume. But one that joins an earlier writer, with the same
@@ -159,7 +159,7 @@ pub(crate) fn new_twins<'s>(
         let writers =
             format!("services {} and {}, which run the same program,", row.name(), twin.name());
         same.all(|old| twin_of(before, before, old).is_none()).then(|| {
-            hazard(Trigger::None(Standing::Twin), row, &writers, "give each its own volume").risk
+            hazard(Trigger::None(Origin::Twin), row, &writers, "give each its own volume").risk
         })
     });
     risks.collect()

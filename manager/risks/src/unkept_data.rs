@@ -12,7 +12,7 @@ use types::risk::RiskKind::UnkeptData;
 use types::stack::STACK_LABEL;
 
 use crate::row::{Row, is_named_volume};
-use crate::{Hazard, Standing, Table, Trigger, abbreviated, admits, risk};
+use crate::{Hazard, Origin, Table, Trigger, abbreviated, admits, risk};
 
 /// Why the next task lacks the files at a path.
 enum Cause {
@@ -192,7 +192,7 @@ fn other_options(row: &Row<'_>) -> Option<Hazard> {
     );
     let risk = row.risk(UnkeptData, problem, remedy);
     Some(Hazard {
-        trigger: Trigger::None(Standing::OtherOptions),
+        trigger: Trigger::None(Origin::OtherOptions),
         risk,
         lasts: expected != Expected::External,
     })
@@ -219,6 +219,6 @@ pub(crate) fn untied_bind_mount<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<
     // With a label, users select the nodes that have a network file system at this path.
     let lasts = !spec.task.placement.constraints.iter().any(Constraint::requires_label);
     // The service may be older than the second node, so that no earlier write has warned.
-    let trigger = if lasts { Trigger::Placement } else { Trigger::None(Standing::LabeledNodes) };
+    let trigger = if lasts { Trigger::Placement } else { Trigger::None(Origin::LabeledNodes) };
     Some(Hazard { trigger, risk: row.risk(UnkeptData, problem, &remedy), lasts })
 }

@@ -4,8 +4,6 @@
 //! or refused other ones than the first time, the managers would diverge. So entries from the time
 //! when the swarm had a lower level keep the rules of that level forever.
 
-use crate::State;
-
 /// From this level on, the store knows routes. Below it, they are only a label.
 pub(crate) const ROUTE_LEVEL: u32 = 7;
 
@@ -14,9 +12,3 @@ pub(crate) const ROUTE_EXCHANGE_LEVEL: u32 = 9;
 
 /// From this level on, a network can use a configuration that only the nodes have.
 pub(crate) const NODE_CONFIG_LEVEL: u32 = 9;
-
-impl State {
-    pub(crate) fn has_reached(&self, level: u32) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.feature_level >= level)
-    }
-}

@@ -25,7 +25,7 @@ pub(super) fn describe(task: &str, SavedPath { path, bytes, refusal }: &SavedPat
     }
 }
 
-/// What a node has reported about a path that the backups of a service newly have.
+/// The report of a node about a path that the backups of a service newly have.
 enum NewPath {
     Reported(SavedPath),
     /// No node has measured it in time.

@@ -15,10 +15,11 @@ use types::stack::Rules;
 
 use super::checkout::FileSource;
 use super::data::DataReturn;
-use super::deployment::{Deployment, Ending, Question};
+use super::deployment::{Deployment, Ending};
 use super::draft::Source;
 use super::ending::{Achieved, Waiting, print_result};
 use super::files::StackName;
+use super::question::Question;
 use super::report;
 use super::request::DeployFlags;
 use super::saving::SaveData;

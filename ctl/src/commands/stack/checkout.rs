@@ -18,11 +18,11 @@ use types::stack::home::Survey;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::builds::{StackBuilds, Unbuilt};
-use super::deployment::{Question, confirm};
 use super::draft::{Draft, Plan};
 use super::files::Files;
 use super::notes::Notes;
 use super::predecessors::Predecessors;
+use super::question::{Question, confirm};
 use super::request::{DeployFlags, plan_or_problems, set_spec};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer, specs};

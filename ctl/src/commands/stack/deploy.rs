@@ -7,9 +7,10 @@ use ctl_client::objections::StopAnyway;
 use types::stack::Rules;
 
 use super::checkout::FileSource;
-use super::deployment::{Deployment, Ending, Question};
+use super::deployment::{Deployment, Ending};
 use super::draft::Source;
 use super::progress::WaitFlags;
+use super::question::Question;
 use super::request::DeployFlags;
 use super::saving::SaveData;
 use super::stored::Choice;

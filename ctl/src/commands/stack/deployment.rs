@@ -26,27 +26,18 @@ use types::risk::{Risk, RiskKind};
 use super::draft::{Draft, Plan, Source};
 use super::ending::{Achieved, Waiting, print_result};
 use super::progress::WaitFlags;
+use super::question::{Question, confirm};
 use super::saving::{self, SaveData};
 use super::{plan, report};
 use crate::commands::service::Operation;
 use crate::commands::{backup, route};
 
-/// What the options of a command say about its deployment.
+/// The options that a command has for its deployment.
 pub(super) struct Deployment<'a> {
     pub(super) question: Question,
     pub(super) saving: SaveData,
     pub(super) objections: StopAnyway,
     pub(super) ending: Ending<'a>,
-}
-
-/// The risks that need the consent of the user. The others are warnings.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Question {
-    Never,
-    /// Those of sending files.
-    AboutFiles,
-    /// Also those that the managers find. A first deployment only asks about them on a terminal.
-    AboutRisks,
 }
 
 /// How a deployment ends.
@@ -68,7 +59,7 @@ impl Deployment<'_> {
         if let Ending::Plan(flags) = self.ending {
             return plan::print(&draft, plan, self.saving, flags).await;
         }
-        self.ask(&draft, &plan).await?;
+        self.obtain_consent(&draft, &plan).await?;
         plan.transfer.send(&draft.connection).await?;
         self.saving.save(&draft.connection, &draft.stack, plan.changes.saving.as_ref()).await?;
         let changes = self.store(&draft, &plan).await?;
@@ -84,7 +75,7 @@ impl Deployment<'_> {
     }
 
     /// Prints the warnings and risks, and fails unless the user accepts the risks.
-    async fn ask(&self, draft: &Draft, plan: &Plan) -> Result<(), Error> {
+    async fn obtain_consent(&self, draft: &Draft, plan: &Plan) -> Result<(), Error> {
         let file_risks = plan.transfer.risks();
         output::warnings(&plan.changes.warnings_and_risks());
         output::warnings(&file_risks);
@@ -194,16 +185,4 @@ async fn wait_until_usable(
     let certificates = route::wait_for_certificates(connection, &checkout.spec.services);
     let progress_command = "route ls";
     flags.unless_detached(certificates, progress_command).await
-}
-
-/// Fails unless the user accepts the risks that were just printed.
-pub(super) async fn confirm() -> Result<(), Error> {
-    if std::io::stdin().is_terminal()
-        && output::confirm_or_recommend("The warnings above name a risk.", "--yes").await?
-    {
-        return Ok(());
-    }
-    let problem =
-        "nothing was deployed: remove the risk that the warnings name, or accept it with --yes";
-    Err(Error::Failed(problem.to_owned()))
 }

@@ -9,11 +9,11 @@ use proto::control::{DeployStackRequest, ObjectProblem};
 use types::{ChangePlan, StackSpec};
 
 use super::checkout::{Checkout, FileSource};
-use super::deployment::Question;
+use super::question::Question;
 use super::request::plan_or_problems;
 use super::transfer::Transfer;
 
-/// What a deployment deploys.
+/// The origin of a deployment's services.
 pub(super) enum Source<'a> {
     Files(FileSource<'a>),
     /// The stored services, with the images that their tags name now.
@@ -34,7 +34,7 @@ pub(super) struct Draft {
     pub(super) checkout: Option<Checkout>,
 }
 
-/// What a deployment would do.
+/// The effects that a deployment would have.
 pub(super) struct Plan {
     pub(super) changes: ChangePlan,
     pub(super) transfer: Transfer,

@@ -18,9 +18,10 @@ use types::ServiceSpec;
 use types::missing::{Missing, NameKind};
 use types::stack::STACK_LABEL;
 
-use super::deployment::{Deployment, Ending, Question};
+use super::deployment::{Deployment, Ending};
 use super::draft::{Source, StoredStack};
 use super::ending::Waiting;
+use super::question::Question;
 use super::request::registry_credentials;
 use super::saving::SaveData;
 use crate::commands::secret::{seal_key, seal_with};

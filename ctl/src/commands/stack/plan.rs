@@ -18,8 +18,9 @@ use types::stack::Rules;
 
 use super::builds::Unbuilt;
 use super::checkout::FileSource;
-use super::deployment::{Deployment, Ending, Question};
+use super::deployment::{Deployment, Ending};
 use super::draft::{self, Draft, Source};
+use super::question::Question;
 use super::request::DeployFlags;
 use super::saving::{SaveData, Tense};
 use super::stored::Choice;

@@ -184,7 +184,7 @@ fn check_move(shop: &Shop) {
     shop.assert_data();
     let other = if target == "n2" { "n3" } else { "n2" };
     let back = format!("stack move shop --to {other}");
-    shop.laptop.refuses(&back, "a deployer cannot move a stack");
+    shop.laptop.refuses(&back, "deployer may not call `swarmctl stack move`");
     shop.lab.node(0).run(&back);
     assert_eq!(shop.running().node, other);
     shop.assert_data();

@@ -65,7 +65,7 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
     };
     let drain = plan("n2", Availability::Drain).await.unwrap();
     assert_eq!(
-        drain.warnings,
+        Vec::from_iter(drain.objections.iter().map(|objection| &objection.reason)),
         [
             "service agent will stay down: it runs on no other node, and uses volume agent",
             "service db will stay down: waiting for volume db on node n2, whose availability is \
@@ -78,7 +78,8 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
     let tasks: Vec<_> = replicated.map(|task| format!("{:?} {}", task.effect, task.name)).collect();
     assert_eq!(tasks, ["Stop db.1", "Wait db.1", "Stop web.1", "Start web.1"]);
     for (node, availability) in [("n2", Availability::Pause), ("n3", Availability::Drain)] {
-        assert!(plan(node, availability).await.unwrap().warnings.is_empty(), "{node}");
+        let plan = plan(node, availability).await.unwrap();
+        assert!(plan.warnings.is_empty() && plan.objections.is_empty(), "{node}");
     }
     // The default spec has the role worker, so it would demote n1.
     let demotion = plan("n1", Availability::Active).await.unwrap_err();

@@ -34,7 +34,7 @@ fn surveyed(services: &[&str], answers: [&str; 3]) -> DeployStack {
 async fn preview(fixture: &Fixture, request: DeployStack) -> (String, String) {
     let plan = accept(fixture, DeployStack { dry_run: true, ..request }).await;
     let nodes = Vec::from_iter(plan.tasks.iter().map(|task| task.node.as_str())).join(" ");
-    (nodes, [plan.placement, plan.warnings].concat().join("\n"))
+    (nodes, [plan.placement.clone(), plan.warnings_and_risks()].concat().join("\n"))
 }
 
 #[tokio::test]

@@ -67,6 +67,5 @@ fn join_token_is_rotated_and_the_swarm_is_described() {
     assert!(rotated.starts_with("Successfully rotated worker join token.\n\nTo add a worker"));
     assert!(!rotated.contains(token.trim()), "{rotated}");
     assert!(ok(&daemon, "info").contains(" Nodes: 2\n"));
-    // `status` is an alias of `info`.
     assert_eq!(ok(&daemon, "info --format {{.Swarm.LocalNodeState}}"), "active\n");
 }

@@ -73,7 +73,8 @@ pub enum Verdict {
 
 /// Reads lines of `user:password`, or those of `htpasswd -B`.
 pub fn parse(file: &[u8]) -> Result<Users, Error> {
-    let text = zeroize::Zeroizing::new(encoding_rs::UTF_8.decode(file).0.into_owned());
+    let (decoded, _encoding, has_invalid_bytes) = encoding_rs::UTF_8.decode(file);
+    let text = zeroize::Zeroizing::new(decoded.into_owned());
     let mut by_name = HashMap::new();
     // Old editors end lines with CR alone, and joined files have a byte order mark in the middle.
     for (index, raw) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
@@ -81,7 +82,7 @@ pub fn parse(file: &[u8]) -> Result<Users, Error> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (name, user) = parse_line(line).map_err(|problem| Error::Line(index + 1, problem))?;
+        let (name, user) = parse_line(line, has_invalid_bytes).map_err(|problem| Error::Line(index + 1, problem))?;
         if by_name.insert(name.into(), user).is_some() {
             return Err(Error::Line(index + 1, Problem::Duplicate));
         }
@@ -89,8 +90,8 @@ pub fn parse(file: &[u8]) -> Result<Users, Error> {
     if by_name.is_empty() { Err(Error::Empty) } else { Ok(Users { by_name }) }
 }
 
-fn parse_line(line: &str) -> Result<(&str, User), Problem> {
-    if line.contains(char::REPLACEMENT_CHARACTER) {
+fn parse_line(line: &str, has_invalid_bytes: bool) -> Result<(&str, User), Problem> {
+    if has_invalid_bytes && line.contains(char::REPLACEMENT_CHARACTER) {
         return Err(Problem::Encoding);
     }
     let (raw_name, raw_password) = line.split_once(':').ok_or(Problem::Form)?;

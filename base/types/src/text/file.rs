@@ -19,7 +19,7 @@ pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
 /// Refuses a part of a file in which [`decode`] has replaced bytes.
 pub fn check_value(value: &str) -> Result<(), &'static str> {
     if value.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("it is not valid UTF-8: save the file as UTF-8");
+        return Err("it is not valid UTF-8, or has the character U+FFFD: save the file as UTF-8, without that character");
     }
     Ok(())
 }
@@ -59,6 +59,6 @@ mod tests {
     fn invalid_bytes_are_only_accepted_in_comments() {
         assert!(read(&b"a\n # caf\xe9\n"[..]).is_ok());
         let error = read(&b"a\ncaf\xe9\n"[..]).unwrap_err().to_string();
-        assert_eq!(error, "line 2: it is not valid UTF-8: save the file as UTF-8");
+        assert!(error.starts_with("line 2: it is not valid UTF-8"), "{error}");
     }
 }

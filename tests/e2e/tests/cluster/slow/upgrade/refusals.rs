@@ -9,7 +9,7 @@ fn client_of_this_version_only_reads_while_a_manager_has_the_last_release() {
         install(&mut lab, manager, &new);
         if manager + 1 < MANAGERS {
             for line in ["service create -d --name web web:1", "network create -d overlay front"] {
-                lab.node(MANAGER).refuses(line, "only reads, upgrades and adds nodes");
+                lab.node(MANAGER).refuses(line, "run `swarmctl upgrade`");
             }
             assert_eq!(lab.node(MANAGER).run("service ls -q"), "");
         }

@@ -17,6 +17,7 @@ use ctl_fleet::upgrade;
 use ctl_local::{
     build, builder, compose, container, image, manifest, network, plugin, search, volume,
 };
+use types::risk::{RiskKind, RiskKinds};
 
 pub(crate) use self::selection::Selection;
 use self::selection::Target;
@@ -58,6 +59,9 @@ pub(crate) struct Program<C: Subcommand> {
     /// Read even without a leader; the answer can be outdated
     #[arg(long, global = true, display_order = 900)]
     stale: bool,
+    /// Take a risk that the managers have refused, such as left-data
+    #[arg(long, global = true, display_order = 900, value_name = "KIND", value_delimiter = ',')]
+    accept: Vec<RiskKind>,
     #[command(subcommand)]
     command: C,
 }
@@ -219,7 +223,9 @@ impl Cli {
             Command::Context { .. } => Host::at_address(HOST_DEFAULT.to_owned()),
             _ => target.host()?,
         };
-        let host = &selected_host.with_stale(self.stale);
+        let host = &selected_host
+            .with_stale(self.stale)
+            .accepting(RiskKinds(self.accept.into_iter().collect()));
         // The large futures are boxed, so that they do not enlarge the future of each command.
         match self.command {
             Command::Init(command) => Box::pin(command.run(host)).await,

@@ -31,6 +31,12 @@ pub const LEVEL_KEY: &str = "swarm-level";
 /// Metadata key of the response to a request that has raised the feature level of the swarm.
 pub const RAISED_KEY: &str = "swarm-level-raised";
 
+/// Metadata key of a request, with the [kinds of risks](types::risk::RiskKinds) that its write may add.
+pub const ACCEPT_KEY: &str = "swarm-accept";
+
+/// Metadata key of a refusal, with the kinds that [`ACCEPT_KEY`] lacks.
+pub const RISKS_KEY: &str = "swarm-risks";
+
 /// Whether the RPC with this path writes to the store of the cluster.
 #[must_use]
 pub fn changes_cluster(path: &str) -> bool {

@@ -50,11 +50,6 @@ pub(crate) async fn update(mut request: Request) -> Answer {
 pub(crate) async fn remove(request: Request) -> Answer {
     let api = request.cluster().await?;
     let force = request.query.flag("force");
-    let abandoned = if force { api.volumes_abandoned_with(request.key()) } else { vec![] };
-    let node = api.remove_node(request.key(), force).await?;
-    // Docker's clients show nothing of a successful response to this call.
-    if !abandoned.is_empty() {
-        tracing::warn!(%node, volumes = ?abandoned, "gave up the volumes of a removed node");
-    }
+    api.remove_node(request.key(), force).await?;
     Ok(empty(StatusCode::OK))
 }

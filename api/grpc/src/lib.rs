@@ -60,11 +60,15 @@ impl ControlService {
 
     /// The API on behalf of the caller of this request.
     fn api<T>(&self, request: &Request<T>, request_type: &'static str) -> ControlApi {
-        match authorize::origin(request) {
+        let api = match authorize::origin(request) {
             Ok(origin) => self.api.on_behalf_of(origin, rpc_name(request_type)),
             // The request has not passed the authorization layer, so it gets the fewest rights.
             Err(_) => self.api.as_caller(Caller::Anyone),
-        }
+        };
+        // A later client can name a kind that no risk of this manager has.
+        let names = request.metadata().get(proto::ACCEPT_KEY).and_then(|value| value.to_str().ok());
+        let kinds = names.into_iter().flat_map(|names| names.split(',')).flat_map(str::parse);
+        api.accepting(types::risk::RiskKinds(kinds.collect()))
     }
 }
 

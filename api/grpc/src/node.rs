@@ -47,10 +47,7 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveNodeRequest,
 ) -> Result<wire::RemoveNodeResponse, Error> {
-    let mut abandoned_volumes = api.volumes_forgotten_with(&request.key);
-    if request.force {
-        abandoned_volumes.extend(api.volumes_abandoned_with(&request.key));
-    }
+    let abandoned_volumes = api.volumes_forgotten_with(&request.key);
     let warnings = crate::warnings(&api.risks_of_node_removal(&request.key));
     let id = api.remove_node(&request.key, request.force).await?;
     Ok(wire::RemoveNodeResponse {

@@ -29,9 +29,8 @@ pub(crate) async fn deploy(
             }
         }
     });
-    let accepted_risks = request.accepted_risks.map(|accepted| {
-        accepted.risks.into_iter().map(Risk::try_from).collect::<Result<Vec<_>, _>>()
-    });
+    let accepted_risks =
+        request.accepted_risks.unwrap_or_default().risks.into_iter().map(Risk::try_from);
     let builds = request.builds.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
     let deployment = DeployStack {
         builds: builds.map_err(malformed)?,
@@ -48,7 +47,7 @@ pub(crate) async fn deploy(
         node: request.node,
         survey: request.survey.unwrap_or_default().try_into().map_err(malformed)?,
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
-        accepted_risks: accepted_risks.transpose().map_err(malformed)?,
+        accepted_risks: accepted_risks.collect::<Result<_, _>>().map_err(malformed)?,
         notes: request.notes.unwrap_or_default().try_into().map_err(malformed)?,
     };
     let result = if request.updates_images {

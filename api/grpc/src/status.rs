@@ -3,8 +3,17 @@
 use control_api::Error;
 use store::{ProposeError, RefusalReason};
 use tonic::{Code, Status};
+use types::risk::RiskKinds;
 
 pub fn of(error: Error) -> Status {
+    if let Error::Risks(risks) = &error {
+        let kinds = RiskKinds::unaccepted(risks);
+        let text = format!("{error}. To take this risk, repeat the command with --accept {kinds}");
+        let mut status = Status::new(code(&error), text);
+        let value = kinds.to_string().parse().expect("the names of the kinds are ASCII");
+        status.metadata_mut().insert(proto::RISKS_KEY, value);
+        return status;
+    }
     let status = Status::new(code(&error), error.to_string());
     match error.missing() {
         Some(missing) => proto::reason::with_missing(status, &missing),
@@ -25,7 +34,9 @@ fn code(error: &Error) -> Code {
         Error::NameTaken { .. } | Error::Exists { .. } => Code::AlreadyExists,
         // The client can retry with the new version. Docker Swarm returns the vague Unknown.
         Error::Stale { .. } => Code::Aborted,
-        Error::Precondition(_) | Error::NoStack(_) | Error::Registry(_) => Code::FailedPrecondition,
+        Error::Precondition(_) | Error::Risks(_) | Error::NoStack(_) | Error::Registry(_) => {
+            Code::FailedPrecondition
+        }
         Error::Unsupported(_) => Code::Unimplemented,
         // The last three are failures of requests that are passed to the leader.
         Error::NotReady | Error::Logs(_) | Error::Checks(_) | Error::Container(_) => {

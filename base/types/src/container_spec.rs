@@ -116,6 +116,15 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// Whether the user has declared that the files at this target of a mount may be lost.
+    #[must_use]
+    pub fn is_disposable(&self, target: &str) -> bool {
+        let Some(paths) = self.labels.get(crate::service::labels::DISPOSABLE_PATHS) else {
+            return false;
+        };
+        paths.split(',').any(|path| clean_path(path.trim()) == clean_path(target))
+    }
+
     /// The mount at exactly this path of the container.
     #[must_use]
     pub fn mount_at(&self, target: &str) -> Option<&Mount> {

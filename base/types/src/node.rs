@@ -260,6 +260,15 @@ pub struct NodeDescription {
     /// missing. Only the node sets this field, and managers do not store it.
     #[serde(skip)]
     pub removed_volumes: Vec<String>,
+    /// Those of the removed volumes whose data a user has given up by name, which a prune does not.
+    #[serde(skip)]
+    pub given_up_volumes: Vec<String>,
+    /// The volumes that a prune has moved to the trash, and that the node has not created again.
+    #[serde(skip)]
+    pub pruned_volumes: Vec<String>,
+    /// The mount points of network file systems, whose files other nodes can have too.
+    #[serde(skip)]
+    pub shared_paths: Vec<String>,
     /// Volumes that the node no longer reports although no user removed them. Set by managers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_volumes: Vec<String>,

@@ -1,4 +1,8 @@
-//! Risks: the harm that a valid change can do, such as a second database on the same files.
+//! Risks: the harm that a valid change can do, such as a second database on the same files. The
+//! managers refuse a write with a risk, unless the user accepts its kind.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +21,9 @@ pub struct Risk {
     /// A sentence that names the service and the subject.
     pub problem: String,
     pub remedy: String,
+    /// Whether the user has accepted its kind, or has ordered exactly this, as by scaling to 0.
+    #[serde(default)]
+    pub is_accepted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,11 +49,104 @@ pub enum RiskKind {
     AddedLimit,
     /// Visitors reach without its password or list of addresses what a route has protected.
     Unprotected,
+    /// The data is from another major version of its program.
+    OtherVersion,
+    /// The files of another application take over a stack that is named after its directory.
+    OtherProject,
     /// A kind that only a newer manager knows.
     Other,
 }
 
+impl RiskKind {
+    /// Each kind with its name in `--accept`.
+    pub const NAMES: [(Self, &str); 13] = [
+        (Self::SecondWriter, "second-writer"),
+        (Self::LeftData, "left-data"),
+        (Self::UnkeptData, "unkept-data"),
+        (Self::SplitVolume, "split-volume"),
+        (Self::Ended, "ended"),
+        (Self::Undone, "undone"),
+        (Self::UnknownLabel, "unknown-label"),
+        (Self::NoNode, "no-node"),
+        (Self::AddedLimit, "added-limit"),
+        (Self::Unprotected, "unprotected"),
+        (Self::OtherVersion, "other-version"),
+        (Self::OtherProject, "other-project"),
+        (Self::Other, "other"),
+    ];
+}
+
+impl FromStr for RiskKind {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::NAMES.into_iter().find(|(_, name)| *name == text);
+        found.map(|(kind, _)| kind).ok_or_else(|| {
+            let names = Self::NAMES.map(|(_, name)| name).join(", ");
+            format!("{text:.40?} is no kind of risk: use one of {names}")
+        })
+    }
+}
+
+/// A set of kinds. As a text, it has their names with commas between them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RiskKinds(pub BTreeSet<RiskKind>);
+
+impl RiskKinds {
+    #[must_use]
+    pub fn all() -> Self {
+        Self(RiskKind::NAMES.into_iter().map(|(kind, _)| kind).collect())
+    }
+
+    /// The kinds that the user would have to accept for these risks.
+    pub fn unaccepted<'r>(risks: impl IntoIterator<Item = &'r Risk>) -> Self {
+        Self(risks.into_iter().filter(|risk| !risk.is_accepted).map(|risk| risk.kind).collect())
+    }
+
+    /// Marks the risks that have one of these kinds.
+    pub fn accept<'r>(&self, risks: impl IntoIterator<Item = &'r mut Risk>) {
+        for risk in risks {
+            risk.is_accepted |= self.0.contains(&risk.kind);
+        }
+    }
+}
+
+impl FromStr for RiskKinds {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+        names.map(str::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl std::fmt::Display for RiskKinds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let own = RiskKind::NAMES.into_iter().filter(|(kind, _)| self.0.contains(kind));
+        f.write_str(&Vec::from_iter(own.map(|(_, name)| name)).join(","))
+    }
+}
+
 impl Risk {
+    #[must_use]
+    pub fn new(
+        kind: RiskKind,
+        service: &str,
+        subject: &str,
+        problem: String,
+        remedy: &str,
+    ) -> Self {
+        Self {
+            kind,
+            service: service.to_owned(),
+            subject: subject.to_owned(),
+            nodes: vec![],
+            problem,
+            remedy: remedy.to_owned(),
+            is_accepted: false,
+        }
+    }
+
     /// Whether both are the same harm, although their texts may differ.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
@@ -57,5 +157,21 @@ impl Risk {
 impl std::fmt::Display for Risk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.problem, self.remedy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_have_the_same_names_in_options_and_in_json() {
+        let all = RiskKinds::all();
+        assert_eq!(all.to_string().parse(), Ok(all));
+        for (kind, name) in RiskKind::NAMES {
+            assert_eq!(serde_json::to_value(kind).unwrap(), name);
+        }
+        let error = "left-data, all".parse::<RiskKinds>().unwrap_err();
+        assert!(error.contains("\"all\"") && error.contains("second-writer"), "{error}");
     }
 }

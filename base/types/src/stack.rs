@@ -71,13 +71,10 @@ properties! {
 
     /// The paths beside the files are sent, and become volumes.
     sends_paths: bool = false, true;
-    /// A volume without a name gets one, so that its data outlasts a task.
-    names_unnamed_volumes: bool = false, true;
     /// A mount of the type tmpfs can have any options.
     allows_tmpfs_options: bool = false, true;
-    /// A writable bind mount ties its service to the node that has the data.
-    binds_tie_to_node: bool = false, true;
-    /// Services and replicas that share data or `docker.sock` run, move and are restored together.
+    /// Services that share paths, a network namespace or `docker.sock` run, move and are restored
+    /// together, and the record of their stack has their node.
     keeps_sharers_together: bool = false, true;
     /// All services of the stack prefer the same node.
     prefers_one_node: bool = false, true;

@@ -332,11 +332,14 @@ impl TaskSpec {
     /// Other nodes may lack this data, and two tasks of a slot would both change it.
     #[must_use]
     pub fn lasting_data(&self) -> Option<&Mount> {
-        self.container.mounts.iter().find(|mount| match mount.kind {
-            MountKind::Volume => !mount.source.is_empty(),
-            MountKind::Bind => !mount.read_only,
-            MountKind::Tmpfs | MountKind::Image => false,
-        })
+        let mounts = self.container.mounts.iter();
+        mounts.filter(|mount| !self.container.is_disposable(&mount.target)).find(
+            |mount| match mount.kind {
+                MountKind::Volume => !mount.source.is_empty(),
+                MountKind::Bind => !mount.read_only,
+                MountKind::Tmpfs | MountKind::Image => false,
+            },
+        )
     }
 
     /// The texts with placeholders such as `{{.Task.Slot}}`, as pairs of field path and text.

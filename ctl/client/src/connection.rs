@@ -1,6 +1,7 @@
 //! Connections to a daemon, and to the programs in its containers.
 
 pub mod connect;
+pub mod consent;
 pub mod context;
 pub mod daemon_address;
 mod level;

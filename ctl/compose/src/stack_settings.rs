@@ -151,7 +151,7 @@ pub(crate) fn schedule_backups(context: &Context, project: &mut Project, schedul
         if spec.backup().is_some() {
             saved.extend(written_data(spec));
         } else if !spec.labels.contains_key(BACKUP)
-            && spec.mode.replicas().is_some_and(|count| count > 0)
+            && spec.mode.replicas().is_some()
             && !migrations.contains(&spec.name)
         {
             candidates.push((index, written_data(spec)));
@@ -162,6 +162,8 @@ pub(crate) fn schedule_backups(context: &Context, project: &mut Project, schedul
         |index: usize| specs[index].task.restart_policy.condition != RestartCondition::Any;
     candidates
         .sort_by_key(|(index, data)| (may_end(*index), Reverse(data.len()), &specs[*index].name));
+    // A stopped service keeps its schedule, but must not be the only one that saves shared data.
+    candidates.sort_by_key(|(index, _)| specs[*index].mode.replicas() == Some(0));
     for (index, data) in candidates {
         let has_unsaved_data = !data.is_subset(&saved);
         // The managers only name what the services with a schedule omit.

@@ -32,6 +32,8 @@ pub(crate) fn form(
         .as_ref()
         .ok()
         .map(|(_, action)| format!("{}&basis={}", action.query(), action.basis(swarm)));
+    let risks =
+        types::risk::RiskKinds::unaccepted(planned.iter().flat_map(|(plan, _)| &plan.risks));
     html! {
         form autocomplete="off" {
             h2 #action { (verb.label()) @if verb.inputs().is_empty() { " " } @else { " of " } @if shows_subject { (subject) } }
@@ -75,7 +77,9 @@ pub(crate) fn form(
             footer {
                 button type="button" data-close autofocus[!verb.has_content()] { "Cancel" }
                 button.primary #confirm disabled[confirmation_query.is_none()]
-                    value=[confirmation_query] { "Confirm" }
+                    value=[confirmation_query] {
+                    @if risks.0.is_empty() { "Confirm" } @else { "Accept " (risks) }
+                }
             }
         }
     }

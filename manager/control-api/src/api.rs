@@ -14,6 +14,7 @@ use transport::Tls;
 use transport::authorize::Caller;
 use types::deployer::Confinement;
 use types::image::Reference;
+use types::risk::RiskKinds;
 use types::{Author, System, TraceContext, Version};
 
 use crate::current::Confirmations;
@@ -37,6 +38,8 @@ pub struct ControlApi {
     pub(crate) author: Option<Arc<Author>>,
     /// The commit for the deployments that the request begins.
     pub(crate) commit: Option<types::deployment::Commit>,
+    /// The risks that the request may add.
+    pub(crate) accepted: RiskKinds,
     pub(crate) events: EventLog,
     pub(crate) store: Store,
     pub(crate) proposer: Arc<dyn Propose>,
@@ -82,6 +85,7 @@ impl ControlApi {
             deployer: None,
             author: None,
             commit: None,
+            accepted: RiskKinds::default(),
             events: EventLog::default(),
             store,
             proposer,
@@ -115,6 +119,12 @@ impl ControlApi {
         self.tls = Some(tls);
         self.cert_expiry_min = cert_expiry_min;
         self
+    }
+
+    /// The API whose writes may add risks of these kinds.
+    #[must_use]
+    pub fn accepting(self, accepted: RiskKinds) -> Self {
+        Self { accepted, ..self }
     }
 
     #[must_use]

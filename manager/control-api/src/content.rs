@@ -259,7 +259,7 @@ impl ControlApi {
             if batch.actions.is_empty() {
                 break;
             }
-            let written = match self.risks_of_actions(&batch.actions) {
+            let written = match self.accepted_risks(&batch.actions) {
                 Ok(found) => self.propose(batch.actions).await.map(|_| found),
                 Err(error) => Err(error),
             };

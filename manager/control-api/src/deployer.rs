@@ -355,6 +355,9 @@ pub(crate) fn visible_part(deployer: &Confinement, visible: &State, node: &Node)
         description.used_paths.clear();
         description.volumes.clear();
         description.removed_volumes.clear();
+        description.given_up_volumes.clear();
+        description.pruned_volumes.clear();
+        description.shared_paths.clear();
         description.missing_volumes.clear();
         description.unlisted_volumes.clear();
         description.volume_moves.clear();

@@ -2,6 +2,7 @@
 
 use store::{Kind, ProposeError, Refusal, RefusalReason};
 use types::missing::{Missing, NameKind};
+use types::risk::Risk;
 
 use crate::Invalid;
 
@@ -72,6 +73,9 @@ pub enum Error {
     /// The current state of the cluster does not allow the request.
     #[error("{0}")]
     Precondition(String),
+    /// The write has risks that the user has not accepted. Each front end adds its way to do that.
+    #[error("nothing was changed, because {}", describe_risks(.0))]
+    Risks(Vec<Risk>),
     /// Like Docker Swarm, the API never allows this change, such as renaming a service.
     #[error("{0}")]
     Unsupported(String),
@@ -124,6 +128,13 @@ pub struct ObjectProblem {
     pub problem: String,
     /// Lines that show how to solve it.
     pub advice: Option<String>,
+}
+
+fn describe_risks(risks: &[Risk]) -> String {
+    const SHOWN_MAX: usize = 5;
+    let mut texts = Vec::from_iter(risks.iter().take(SHOWN_MAX).map(Risk::to_string));
+    texts.extend((risks.len() > SHOWN_MAX).then(|| "further risks follow".to_owned()));
+    texts.join(". Also, ")
 }
 
 fn in_one_line(problems: &[ObjectProblem]) -> String {

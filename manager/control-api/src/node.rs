@@ -16,11 +16,12 @@ use types::{
     Version,
 };
 
+use crate::risks::consent;
 use crate::{ControlApi, Error, deployer, key, validate};
 
 /// Maximum number of tasks that the transaction which removes their node marks as orphaned. The
-/// removal of the node, the revocation of its certificate and the heir of its volumes are three more.
-const ORPHANS_MAX: usize = TRANSACTION_ACTIONS_MAX - 3;
+/// removal of the node and the revocation of its certificate are two more.
+const ORPHANS_MAX: usize = TRANSACTION_ACTIONS_MAX - 2;
 
 /// Maximum time to wait until a demoted node has left the Raft group.
 const RAFT_LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,6 +105,7 @@ impl ControlApi {
             }
             let mut changed = Node { spec: spec.clone(), ..Node::clone(node) };
             PendingReboot::forget_if_overruled(&node.spec, &mut changed.spec);
+            consent::check(&self.risks_of_node_update(&state, &changed)?)?;
             actions.push(Action::Update(Object::from(changed)));
             Ok((actions, ()))
         })
@@ -130,8 +132,7 @@ impl ControlApi {
     /// Removes a node: revokes its certificate and marks its tasks as orphaned. Tasks that replace
     /// them stay pending if they need a volume of the node.
     ///
-    /// `force` permits the removal of a node that is not down. It also abandons the volumes of the
-    /// node, even after an earlier removal, so that these tasks start without their data.
+    /// `force` permits the removal of a node that is not down. It gives up no data.
     ///
     /// # Errors
     /// Fails if the node is a manager, or if it is not down and `force` is not set.
@@ -139,10 +140,7 @@ impl ControlApi {
         if let Some(member) = self.undeclared_member(&self.state(), key) {
             return self.remove_undeclared(&member).await;
         }
-        let id = match self.get_node(key) {
-            Err(Error::NotFound { .. }) if force => return self.abandon_all_volumes(key).await,
-            found => found?.node.id,
-        };
+        let id = self.get_node(key)?.node.id;
         self.wait_until_member_has_left(id).await;
         let mut is_removed = false;
         while !is_removed {
@@ -168,9 +166,7 @@ impl ControlApi {
         check_removal(node, force)?;
         let mut cluster = Cluster::clone(state.cluster().ok_or(Error::NotReady)?);
         // Each step records what is lost, so that too many lost volumes fail the first one already.
-        if !force {
-            lost_volumes::record_lost_volumes(&mut cluster, &state, node)?;
-        }
+        lost_volumes::record_lost_volumes(&mut cluster, &state, node)?;
         lost_images::record_lost_images(&mut cluster, &state, node);
         let live = live_tasks(&state, id);
         let now = self.system.now();
@@ -178,10 +174,6 @@ impl ControlApi {
             return Ok((orphan(&live[..ORPHANS_MAX], now), false));
         }
         let mut actions = vec![revoke(cluster, id, now)];
-        if force {
-            let names = self.volumes_abandoned_with(id.as_str());
-            actions.extend(lost_volumes::inheritance(&state, id, &names));
-        }
         actions.extend(orphan(&live, now));
         actions.push(Action::Remove { id: ObjectId::Node(id), version: Some(node.meta.version) });
         Ok((actions, true))

@@ -2,9 +2,10 @@
 //!
 //! The crate [`risks`] finds those for data, by comparing the state before a write with the state after
 //! it. [`settings`], [`routes`] and [`by_hand`] do the same for the other kinds. [`endings`] has the
-//! writes that end tasks without a new spec, as a drain does.
+//! writes that end tasks without a new spec, as a drain does. [`consent`] refuses a write.
 
 mod by_hand;
+pub(crate) mod consent;
 mod endings;
 mod routes;
 mod settings;
@@ -64,8 +65,10 @@ impl ControlApi {
         for id in write.services {
             let [old, new] = [write.before, write.after]
                 .map(|state| state.service(*id).map(|service| &**service));
-            found.extend(routes::opened(write, *id));
-            found.extend(old.into_iter().flat_map(|old| settings::ended(write.after, old)));
+            // Outside of files, a setting only ends by an order, such as `--route-rm` or a rollback.
+            let ended = old.into_iter().flat_map(|old| settings::ended(write.after, old));
+            let ending = routes::opened(write, *id).into_iter().chain(ended);
+            found.extend(ending.map(|risk| Risk { is_accepted: !write.is_from_files, ..risk }));
             let Some(new) = new else { continue };
             found.extend(routes::bypassed(old, new));
             found.extend(settings::ineffective_labels(old, new));
@@ -81,12 +84,19 @@ impl ControlApi {
                 found.extend(by_hand::undone(write.before, old, new));
             }
         }
+        self.note_consent(write, &mut found);
         risks::sorted(found)
     }
 
     /// The risks of a transaction that is not written yet. Fails if the store would refuse it.
     pub(crate) fn risks_of_actions(&self, actions: &[Action]) -> Result<Vec<Risk>, Error> {
         self.risks_for(&self.store.state(), &crate::plan::changed_services(actions), actions)
+    }
+
+    /// Like [`Self::risks_of_actions`], but also fails if the user has not accepted one.
+    pub(crate) fn accepted_risks(&self, actions: &[Action]) -> Result<Vec<Risk>, Error> {
+        let risks = self.risks_of_actions(actions)?;
+        consent::check(&risks).map(|()| risks)
     }
 
     fn risks_for(

@@ -133,6 +133,7 @@ impl ControlApi {
         crate::network::fixed::check(&self.state(), &with_placeholder_id)?;
         let image_warning = self.resolve_image(spec, None, image_options).await?;
         let mut warnings = validate::warnings(spec);
+        warnings.extend(self.keep_volumes(spec, None, |_| true));
         warnings.extend(image_warning);
         warnings.extend(crate::backup::omission_warnings(None, spec));
         warnings.extend(crate::route::check::plaintext_warning(&self.state(), spec));
@@ -177,7 +178,7 @@ impl ControlApi {
         let id = service.id;
         self.store_requested_login(&mut service, spec, image_options).await?;
         let actions = vec![Action::Create(Object::from(service))];
-        let risks = self.risks_of_actions(&actions)?;
+        let risks = self.accepted_risks(&actions)?;
         self.propose(actions).await?;
         Ok((self.stored_service(id)?, risks))
     }

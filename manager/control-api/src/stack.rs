@@ -38,7 +38,7 @@ use store::{Action, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Commit;
 use types::node::NodeState;
-use types::risk::{Risk, RiskKind};
+use types::risk::Risk;
 use types::stack::FileNotes;
 use types::stack::builds::BuildRecord;
 use types::stack::home::Survey;
@@ -46,7 +46,7 @@ use types::{NodeId, StackSpec};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::content::Vault;
-use crate::risks::Ending;
+use crate::risks::{Ending, consent};
 use crate::{ControlApi, Error, Invalid};
 
 pub use data::ReturnData;
@@ -76,9 +76,8 @@ pub struct DeployStack {
     pub changes_rules: bool,
     /// The nodes to which the client has sent files, as a dry run has selected them.
     pub volume_nodes: BTreeMap<String, NodeId>,
-    /// The risks that the user has seen in a dry run. Any other one refuses the deployment. With
-    /// `None`, all risks are warnings.
-    pub accepted_risks: Option<Vec<Risk>>,
+    /// The risks that the user has seen in a dry run. They count as accepted.
+    pub accepted_risks: Vec<Risk>,
     /// The builds of the images in the spec, including those that the client has not repeated.
     pub builds: Vec<BuildRecord>,
     pub commit: Option<Commit>,
@@ -121,7 +120,7 @@ impl ControlApi {
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
         let plans_saving = dry_run || request.stops_for_saving;
-        let accepted_risks = request.accepted_risks.take();
+        let accepted_risks = std::mem::take(&mut request.accepted_risks);
         let mut notes = std::mem::take(&mut request.notes);
         notes.warnings = notes.warnings.into_iter().take(FileNotes::WARNINGS_MAX).collect();
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
@@ -140,6 +139,7 @@ impl ControlApi {
             draft.accepted_risks.clone_from(&accepted_risks);
             draft.notes.clone_from(&notes);
             draft.new_builds.clone_from(&builds);
+            draft.changes.risks.clone_from(&takeover.risks);
             deploy::plan(draft, &inputs)?;
             if plans_saving {
                 draft.changes.saving = saving::plan(draft);
@@ -150,8 +150,7 @@ impl ControlApi {
         let (plan, _ids) =
             api.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
         let warnings = [inputs.warnings, takeover.warnings, plan.warnings].concat();
-        let risks = [plan.risks, takeover.risks].concat();
-        Ok(ChangePlan { warnings, risks, ..plan })
+        Ok(ChangePlan { warnings, ..plan })
     }
 
     /// Restores the objects of an earlier deployment.
@@ -217,10 +216,10 @@ impl ControlApi {
             fill_draft(&mut draft)?;
             if draft.problems.is_empty() && draft.keeps_rollback_data {
                 self.check_planned_stack(&draft.before, &draft.state, name, draft.stage)?;
-                let risks = draft.risks();
-                draft.changes.risks.extend(risks);
-                if let Some(accepted) = &draft.accepted_risks {
-                    check_accepted(&draft.changes.risks, accepted)?;
+                draft.add_risks();
+                // A return of data has its own question, and must not stop halfway.
+                if !dry_run && draft.data_return.is_none() {
+                    consent::check(&draft.changes.risks)?;
                 }
             }
             let before = draft.before.clone();
@@ -275,24 +274,6 @@ impl ControlApi {
         let ChangePlan { tasks, kept_tasks, objections, .. } = simulated;
         Ok(ChangePlan { tasks, kept_tasks, objections, ..plan })
     }
-}
-
-/// Fails if a risk has arisen since the dry run in which the user saw the `accepted` ones.
-fn check_accepted(risks: &[Risk], accepted: &[Risk]) -> Result<(), Error> {
-    let known: BTreeSet<_> =
-        accepted.iter().map(|risk| (risk.kind, &risk.service, &risk.subject)).collect();
-    // A client returns a kind that it does not know as `Other`.
-    let new = risks.iter().find(|risk| {
-        let is_known_as = |kind| known.contains(&(kind, &risk.service, &risk.subject));
-        !is_known_as(risk.kind) && !is_known_as(RiskKind::Other)
-    });
-    new.map_or(Ok(()), |risk| {
-        Err(Error::Precondition(format!(
-            "nothing was deployed, because a risk has arisen in the meantime ({}): deploy again to \
-             review it",
-            risk.problem
-        )))
-    })
 }
 
 /// The hostnames of the nodes that are down, and whose tasks keep these removed objects from being

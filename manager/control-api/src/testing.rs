@@ -131,7 +131,9 @@ impl Fixture {
         membership.members.lock().extend(1..=manager_count);
         let api =
             ControlApi::new(store.clone(), proposer.clone(), membership.clone(), leader.clone())
-                .as_caller(Caller::Local);
+                .as_caller(Caller::Local)
+                // Tests of refusals replace this.
+                .accepting(types::risk::RiskKinds::all());
         let fixture = Self { api, membership, leader, store, proposer, task_count: 0.into() };
         fixture.insert(cluster()).await;
         for number in 1..=manager_count + worker_count {

@@ -160,6 +160,12 @@ fn check_schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {
 /// Validates the name and labels of a node. All roles and availabilities are valid.
 pub fn node_spec(spec: &NodeSpec) -> Checked {
     text::no_nul("Name", &spec.name)?;
+    let accept = types::service::labels::ACCEPT;
+    if let Some(Err(problem)) =
+        spec.labels.get(accept).map(|kinds| kinds.parse::<types::risk::RiskKinds>())
+    {
+        return Err(Invalid::new(format!("Labels[{accept:?}]"), problem));
+    }
     labels("Labels", &spec.labels)
 }
 

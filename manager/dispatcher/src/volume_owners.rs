@@ -28,9 +28,10 @@ fn describe(state: &State, volume: &str, owner: Owner) -> VolumeOwner {
         allows_many_writers(&mount.volume.labels) && can_name(&mount.source, volume)
     };
     VolumeOwner {
-        allows_many_writers: state
-            .service(owner.service)
-            .is_some_and(|service| volume_mounts(&service.spec.task).any(is_marked)),
+        allows_many_writers: state.service(owner.service).is_some_and(|service| {
+            allows_many_writers(&service.spec.labels)
+                || volume_mounts(&service.spec.task).any(is_marked)
+        }),
         service: owner.service_name,
         slots: owner.slots,
     }

@@ -21,7 +21,7 @@ use types::{Node, Service, ServiceId};
 use volumes::Shift;
 
 use crate::row::{Past, Row};
-use crate::{Ending, Table, Tables, abbreviated, admits, task_count, unkept_data};
+use crate::{Ending, Table, Tables, abbreviated, admits, task_count};
 
 /// The data that a risk names.
 struct Data {
@@ -97,6 +97,7 @@ pub(crate) fn of(tables: &Tables<'_, '_>, services: &BTreeSet<ServiceId>) -> Vec
         if is_added {
             risks.extend(past::other_layouts(tables, row));
             risks.extend(copies::other_node(tables, row));
+            risks.extend(past::in_trash(after, row));
         }
         // The slots of a service also select their copies again after a scale to 0.
         if is_added || before.service(row.service.id).is_some_and(|old| task_count(old) == 0) {
@@ -109,6 +110,9 @@ pub(crate) fn of(tables: &Tables<'_, '_>, services: &BTreeSet<ServiceId>) -> Vec
 fn of_update<'s>(tables: &Tables<'_, 's>, row: &Row<'s>, new: &'s Service) -> Option<Risk> {
     let Tables { before, after } = *tables;
     let name = row.name();
+    if new.spec.task.container.is_disposable(&row.target) {
+        return None;
+    }
     // A name with the slot in it can equal a fixed name in one slot, but not in two.
     let slots = before.volumes.slots(row.service);
     let outer = [slots.first(), slots.last()].map(|slot| slot.copied().unwrap_or(1));
@@ -177,6 +181,15 @@ fn shift_of(table: &Table<'_>, old: &Layout, row: &Row<'_>) -> Option<Shift> {
 }
 
 fn shifted(row: &Row<'_>, data: Data, shift: &Shift) -> Risk {
+    if let Shift::MajorVersion { old, .. } = shift {
+        let problem =
+            format!("service {} cannot read the data of {data}, because {shift}", row.name());
+        let remedy = format!(
+            "keep an image of version {old}, or dump the database and load it into a new volume, as \
+             in the guide to PostgreSQL"
+        );
+        return data.risk(RiskKind::OtherVersion, row, problem, &remedy);
+    }
     let problem =
         format!("service {} may no longer find the data of {data}, because {shift}", row.name());
     let remedy = "if it needs these files, undo the change, or first move them to the new place";
@@ -184,15 +197,14 @@ fn shifted(row: &Row<'_>, data: Data, shift: &Shift) -> Risk {
 }
 
 /// The data of a row whose task ends, if it stays on a node for which no task waits.
-pub(crate) fn of_ending<'s>(table: &Table<'s>, row: &Row<'s>, ending: Ending<'_>) -> Option<Risk> {
+pub(crate) fn of_ending(row: &Row<'_>, ending: Ending<'_>) -> Option<Risk> {
+    let is_path_of = |node| row.is_bind() && !volumes::has_shared(node, row.mount);
     let (node, is_left) = match ending {
         Ending::Plain => return None,
-        Ending::Departure(node) => (node, row.is_bind()),
-        Ending::Eviction(node) if admits(row.service, node) => {
-            (node, unkept_data::untied_bind_mount(table, row).is_some())
-        }
+        Ending::Departure(node) => (node, is_path_of(node) && row.service.spec.mode.is_global()),
+        Ending::Eviction(node) if admits(row.service, node) => return None,
         Ending::Eviction(node) => {
-            (node, row.is_bind() || (row.is_local_volume() && row.service.spec.mode.is_global()))
+            (node, is_path_of(node) || (row.is_local_volume() && row.service.spec.mode.is_global()))
         }
     };
     (is_left && row.is_written()).then(|| left_on_node(row, node))

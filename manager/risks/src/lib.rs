@@ -60,8 +60,6 @@ struct Hazard {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trigger {
     Replacement,
-    /// A replacement, or a scale from 0.
-    Placement,
     MoreReplicas,
     SecondReplica,
     /// The harm needs no further update.
@@ -71,8 +69,6 @@ enum Trigger {
 /// The cause of a hazard that no update sets off, and which is therefore only reported once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Origin {
-    /// The service has the order start-first, and writes to a bind mount.
-    StartFirst,
     /// The runs of a job can overlap.
     OverlappingRuns,
     /// Another service writes to the same source.
@@ -83,8 +79,6 @@ enum Origin {
     Twin,
     /// An existing volume has other driver options than its mount declares.
     OtherOptions,
-    /// Only a label selects the nodes for a bind mount.
-    LabeledNodes,
 }
 
 /// Why tasks end although their services get no new spec.
@@ -114,7 +108,9 @@ pub fn introduced<'s>(
                 before.replaces_tasks(old, new) || task_count(new) < task_count(old)
             })
         {
-            risks.extend(unkept_data::deleted(before, old));
+            let matters =
+                |risk: &Risk| new.is_none_or(|new| unkept_data::may_have_data(new, &risk.subject));
+            risks.extend(unkept_data::deleted(before, old).into_iter().filter(matters));
         }
         let Some(new) = new else { continue };
         risks.extend(new_hazards(&tables, old, new));
@@ -139,7 +135,7 @@ pub fn of_ending(
     for service in services.iter().filter_map(|id| table.service(*id)) {
         risks.extend(unkept_data::deleted(table, service));
         let rows = table.rows(service);
-        risks.extend(rows.iter().filter_map(|row| left_data::of_ending(table, row, ending)));
+        risks.extend(rows.iter().filter_map(|row| left_data::of_ending(row, ending)));
     }
     sorted(risks)
 }
@@ -180,7 +176,6 @@ fn new_hazards<'s>(
         found.retain(|hazard| {
             let is_set_off = match hazard.trigger {
                 Trigger::Replacement => replaces,
-                Trigger::Placement => replaces || from == 0,
                 Trigger::MoreReplicas => to > from,
                 Trigger::SecondReplica => from == 1 && to > 1,
                 Trigger::None(_) => false,
@@ -255,7 +250,5 @@ pub fn risk(
     problem: String,
     remedy: &str,
 ) -> Risk {
-    let service = service.spec.name.clone();
-    let subject = subject.to_owned();
-    Risk { kind, service, subject, nodes: vec![], problem, remedy: remedy.to_owned() }
+    Risk::new(kind, &service.spec.name, subject, problem, remedy)
 }

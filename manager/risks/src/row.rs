@@ -8,7 +8,8 @@ use store::{State, VolumeKey};
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::node::NodeVolume;
 use types::risk::{Risk, RiskKind};
-use types::volume_layout::Layout;
+use types::stack::volumes::Derived;
+use types::volume_layout::{Layout, TMP};
 use types::{Node, NodeId, Service, Task, TaskId};
 
 use crate::admits;
@@ -111,7 +112,7 @@ impl<'s> Row<'s> {
     }
 
     pub(crate) fn outlives_task(&self) -> bool {
-        outlives_task(self.mount)
+        outlives_task(self.service, self.mount)
     }
 
     /// Whether a task can store files in this mount for its successors.
@@ -119,19 +120,17 @@ impl<'s> Row<'s> {
         !self.mount.read_only && self.outlives_task()
     }
 
-    pub(crate) fn is_written_bind(&self) -> bool {
-        self.is_bind() && self.is_written()
-    }
-
     /// Whether a task writes to this mount, and may assume that no other container does.
     pub(crate) fn has_one_writer(&self) -> bool {
-        self.is_written() && !types::volume::allows_many_writers(&self.mount.volume.labels)
+        let labels = [&self.mount.volume.labels, &self.service.spec.labels];
+        self.is_written() && !labels.into_iter().any(types::volume::allows_many_writers)
     }
 
     /// Whether it mounts a named volume whose data only one node has.
     pub(crate) fn is_local_volume(&self) -> bool {
         // A mount without options can name an existing NFS volume, and only nodes know plugins.
         is_named_volume(self.mount)
+            && !is_disposable(self.service, self.mount)
             && self.mount.volume.driver_config.binds_to_node().unwrap_or(!self.past().is_empty())
             && !self.past().iter().filter_map(|past| past.volume).any(|volume| volume.is_shared)
     }
@@ -208,7 +207,7 @@ pub(crate) fn mounts(service: &Service) -> &[Mount] {
 /// Whether the tasks of a service can store files for their successors.
 #[must_use]
 pub fn has_data(service: &Service) -> bool {
-    mounts(service).iter().any(|mount| !mount.read_only && outlives_task(mount))
+    mounts(service).iter().any(|mount| !mount.read_only && outlives_task(service, mount))
 }
 
 /// The source of a mount in a slot. Unlike their templates, these texts can be compared.
@@ -226,7 +225,15 @@ pub(crate) fn is_named_volume(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume && !mount.source.is_empty() && !volumes::has_task_in_name(mount)
 }
 
-fn outlives_task(mount: &Mount) -> bool {
-    volumes::is_data_bind(mount)
-        || (is_named_volume(mount) && !mount.volume.driver_config.is_tmpfs())
+fn outlives_task(service: &Service, mount: &Mount) -> bool {
+    let is_lasting = volumes::is_data_bind(mount)
+        || (is_named_volume(mount) && !mount.volume.driver_config.is_tmpfs());
+    is_lasting && !is_disposable(service, mount)
+}
+
+/// At `/tmp`, only a volume that the user has named can have data.
+fn is_disposable(service: &Service, mount: &Mount) -> bool {
+    let is_unnamed = matches!(Derived::of(&mount.source), Some((_, Derived::Unnamed)));
+    service.spec.task.container.is_disposable(&mount.target)
+        || ((is_unnamed || mount.kind == MountKind::Bind) && clean_path(&mount.target) == TMP)
 }

@@ -10,7 +10,6 @@ use types::risk::RiskKind::SecondWriter;
 use types::schedule::Overlap;
 use types::update::UpdateOrder::StartFirst;
 use types::volume::WRITERS_LABEL;
-use volumes::runs_on_one_node;
 
 use crate::row::Row;
 use crate::{Hazard, Origin, Table, Tables, Trigger, admits, task_count};
@@ -33,22 +32,9 @@ pub(crate) fn hazards<'s>(table: &Table<'s>, row: &Row<'s>) -> Vec<Hazard> {
 
 fn hazard(trigger: Trigger, row: &Row<'_>, writers: &str, remedy: &str) -> Hazard {
     let problem = format!("{writers} can write to {row} at the same time");
-    if row.is_bind() {
-        // A bind mount has no labels with which a user could accept the risk, so it is named once.
-        let trigger = if trigger == Trigger::Replacement {
-            Trigger::None(Origin::StartFirst)
-        } else {
-            trigger
-        };
-        return Hazard { trigger, risk: row.risk(SecondWriter, problem, remedy), lasts: false };
-    }
-    let place = if row.service.spec.task.is_project_path(row.mount) {
-        "a named volume that replaces the path"
-    } else {
-        "the mount"
-    };
     let remedy = format!(
-        "{remedy}; if several writers are safe, add the volume label {WRITERS_LABEL}=many to {place}"
+        "{remedy}; if several writers are safe, give service {} the label {WRITERS_LABEL}=many",
+        row.name()
     );
     Hazard { trigger, risk: row.risk(SecondWriter, problem, &remedy), lasts: true }
 }
@@ -83,24 +69,12 @@ pub(crate) fn replicas(row: &Row<'_>) -> Option<Hazard> {
     {
         return None;
     }
-    let name = &spec.name;
-    let has_own_nodes = spec.task.placement.max_replicas == 1;
-    if row.is_local_volume() && !runs_on_one_node(spec) {
-        let writers = format!("replicas of service {name} on one node");
-        let remedy = "run one replica, or use a volume for each, with {{.Task.Slot}} in its name";
-        let mut found = hazard(Trigger::MoreReplicas, row, &writers, remedy);
-        if row.can_spread() {
-            found.risk.problem += ", and each other node starts with an empty volume of its own";
-        }
-        return (!has_own_nodes).then_some(found);
-    }
-    // On a bind mount, and under Compose's rules, replicas share their files, which suits workers but
-    // no database. So this is only named when replicas are added.
-    let problem = format!("replicas of service {name} can write to {row} at the same time");
-    let remedy = "unless its program is made for that, run one replica, or mount it read-only";
-    let risk = row.risk(SecondWriter, problem, remedy);
-    let found = Hazard { trigger: Trigger::MoreReplicas, risk, lasts: false };
-    (!row.is_bind() || !has_own_nodes).then_some(found)
+    let has_own_nodes =
+        spec.task.placement.max_replicas == 1 && (row.is_bind() || row.is_local_volume());
+    let writers = format!("replicas of service {}", spec.name);
+    let remedy = "run one replica, or mount it read-only, or use a volume for each, with \
+                  {{.Task.Slot}} in its name";
+    (!has_own_nodes).then(|| hazard(Trigger::MoreReplicas, row, &writers, remedy))
 }
 
 /// A service outside of the stack can write to the same files on the same node.

@@ -22,37 +22,38 @@ pub(crate) fn replicas<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<Hazard> {
     if is_unnamed_with_state(table, row) {
         return hazard(empty_replicas(row), false);
     }
-    // The risk of a second writer also names the other nodes.
-    if volumes::runs_on_one_node(&row.service.spec)
+    // Other replicas share one copy. With one replica on each node, the user expects a copy for each.
+    let task = &row.service.spec.task;
+    let is_expected = task.placement.max_replicas == 1 && !has_state(table, row);
+    if !volumes::asks_to_spread(task)
+        || volumes::runs_on_one_node(&row.service.spec)
+        || volumes::has_slot_in_name(row.mount)
+        || is_expected
         || !row.can_spread()
         || second_writer::replicas(row).is_some()
     {
         return None;
     }
-    let name = row.name();
-    let is_shared = !table.others(row).is_empty();
-    if volumes::has_slot_in_name(row.mount) {
-        // Replicas belong to no group, so nothing keeps one beside another user of its volume.
-        let problem = format!(
-            "a replica of service {name} and another service can each create their own {row} on different nodes"
-        );
-        let remedy = "create the volumes beforehand, or add a constraint for one node";
-        return hazard(row.risk(SplitVolume, problem, remedy), false).filter(|_| is_shared);
-    }
     let problem = format!(
-        "replicas of service {name} on different nodes each have their own {row}, which starts empty"
+        "replicas of service {} on different nodes each have their own {row}, which starts empty",
+        row.name()
     );
-    let remedy = "if they need the same files, add a constraint for one node, or use an NFS volume";
+    let remedy = "if they need the same files, do not spread them, or use an NFS volume";
+    let is_shared = !table.others(row).is_empty();
     let nodes = BTreeSet::from_iter(table.nodes_of_tasks(row.service).iter().map(|node| node.id));
     hazard(row.risk(SplitVolume, problem, remedy), is_shared && nodes.len() > 1)
         .filter(|_| is_shared || row.is_written())
 }
 
-/// Under Compose's rules, each replica gets its own copy of a volume without a name. That suits the
-/// scratch files of workers, but gives the clients of a database different data.
+/// Each replica gets its own copy of a volume without a name. That suits the scratch files of
+/// workers, but gives the clients of a database different data.
 fn is_unnamed_with_state<'s>(table: &Table<'s>, row: &Row<'s>) -> bool {
+    matches!(Derived::of(&row.mount.source), Some((_, Derived::Unnamed))) && has_state(table, row)
+}
+
+/// Whether a row probably has the files of a database.
+fn has_state<'s>(table: &Table<'s>, row: &Row<'s>) -> bool {
     row.is_written()
-        && Derived::of(&row.mount.source).is_some_and(|(_, kind)| kind == Derived::Unnamed)
         && (Path::new(&row.target).starts_with("/var/lib")
             || table.data_directories(row.service).values().any(|path| table.holds(row, path)))
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use types::Service;
-use types::constraint::Constraint;
 use types::container_spec::MountKind;
 use types::node::NodeVolume;
 use types::risk::Risk;
 use types::risk::RiskKind::UnkeptData;
+use types::service::labels::DISPOSABLE;
 use types::stack::STACK_LABEL;
+use types::volume_layout::TMP;
 
 use crate::row::{Row, is_named_volume};
 use crate::{Hazard, Origin, Table, Trigger, abbreviated, admits, risk};
@@ -60,7 +61,16 @@ fn unkept_paths<'s>(table: &Table<'s>, service: &'s Service) -> BTreeMap<String,
             paths.insert(path, Cause::Setting(name));
         }
     }
+    paths.retain(|path, _| may_have_data(service, path));
     paths
+}
+
+/// Whether the files at a path of the container may matter to the user.
+pub(crate) fn may_have_data(service: &Service, path: &str) -> bool {
+    let container = &service.spec.task.container;
+    path != TMP
+        && !container.is_disposable(path)
+        && container.mount_at(path).is_none_or(|mount| mount.kind != MountKind::Tmpfs)
 }
 
 /// Services often share their variables, so a setting can be meant for another service of the stack.
@@ -91,14 +101,16 @@ pub(crate) fn hazards<'s>(table: &Table<'s>, service: &'s Service) -> Vec<Hazard
         let risk = risk(UnkeptData, service, &path, problem, &remedy(&path, &cause));
         Hazard { trigger: Trigger::SecondReplica, risk, lasts: true }
     });
-    let mounts = rows.iter().flat_map(|row| [other_options(row), untied_bind_mount(table, row)]);
-    paths.chain(mounts.flatten()).collect()
+    let mounts = rows.iter().filter_map(|row| other_options(row));
+    paths.chain(mounts).collect()
 }
 
 fn remedy(path: &str, cause: &Cause) -> String {
     match cause {
         Cause::Unnamed => {
-            format!("mount a named volume at exactly {path}, or a tmpfs if its files may be lost")
+            format!(
+                "mount a named volume at exactly {path}, or add the label {DISPOSABLE}={path} if its files may be lost"
+            )
         }
         Cause::PerTask(source) => {
             format!("give volume {source} a name without .Task.ID and .Task.Name")
@@ -196,29 +208,4 @@ fn other_options(row: &Row<'_>) -> Option<Hazard> {
         risk,
         lasts: expected != Expected::External,
     })
-}
-
-/// Unlike with a volume, the scheduler does not return a task to the node of its bind mount.
-pub(crate) fn untied_bind_mount<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<Hazard> {
-    let spec = &row.service.spec;
-    if !row.is_written_bind()
-        || spec.mode.replicas().is_none()
-        || (spec.task.rules().keeps_sharers_together() && volumes::runs_on_one_node(spec))
-        || table.rows(row.service).iter().any(|other| other.is_local_volume())
-        || !row.can_spread()
-    {
-        return None;
-    }
-    let problem = format!(
-        "the next task of service {} can start on another node, without the data in {row}",
-        spec.name
-    );
-    let nodes = table.nodes_of_tasks(row.service);
-    let hostname = nodes.first().map_or_else(|| "NODE".to_owned(), |node| node.hostname());
-    let remedy = format!("add the constraint node.hostname=={hostname}, or use a named volume");
-    // With a label, users select the nodes that have a network file system at this path.
-    let lasts = !spec.task.placement.constraints.iter().any(Constraint::requires_label);
-    // The service may be older than the second node, so that no earlier write has warned.
-    let trigger = if lasts { Trigger::Placement } else { Trigger::None(Origin::LabeledNodes) };
-    Some(Hazard { trigger, risk: row.risk(UnkeptData, problem, &remedy), lasts })
 }

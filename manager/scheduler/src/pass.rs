@@ -7,7 +7,7 @@ use std::sync::Arc;
 use store::{Action, State, TASKS_PER_PLAN};
 use types::fitness::DiskState;
 use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
-use volumes::{Bond, Placement, Volumes, has_volumes};
+use volumes::{Bond, Placement, Volumes};
 
 use crate::failures::Failures;
 use crate::filter::{RejectionCounts, Requirements};
@@ -252,9 +252,7 @@ impl<'a> Pass<'a> {
             self.loads.add_on(node.id, task);
             self.memory.assign(task.service_id, node.id);
             self.groups.assign(&self.volumes, task, node.id);
-            if has_volumes(&task.spec) {
-                self.volumes.assign(task, node.id);
-            }
+            self.volumes.assign(task, node.id);
             self.assign(task, node.id, "scheduler assigned task to node");
             if self.is_exhausted() {
                 break;
@@ -383,9 +381,7 @@ impl<'a> Pass<'a> {
             self.groups.assign(&self.volumes, task, node);
         }
         for (task, node) in placed {
-            if has_volumes(&task.spec) {
-                self.volumes.assign(task, node);
-            }
+            self.volumes.assign(task, node);
             self.assign(task, node, "scheduler assigned task to node");
         }
         has_unplaced_task

@@ -177,7 +177,7 @@ impl<'s> Volumes<'s> {
         self.lost().iter().filter(move |lost| lost.node == node)
     }
 
-    fn lost(&self) -> &'s [LostVolume] {
+    pub(crate) fn lost(&self) -> &'s [LostVolume] {
         self.state.cluster().map_or(&[], |cluster| &cluster.lost_volumes)
     }
 

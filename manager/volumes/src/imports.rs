@@ -126,12 +126,10 @@ impl<'s> Volumes<'s> {
         self.recovered_at().is_some() && listed.any(|report| is_old_copy(&report.name))
     }
 
-    /// Fails while recovered managers still expect a node to connect. Its list is that of their
+    /// Fails while recovered managers have not heard from a node. Its list is that of their
     /// backup, so it does not show that the node lacks a volume.
     pub(crate) fn check_reports_since_recovery(&self, name: &str) -> Result<(), Obstacle> {
-        let awaited =
-            self.silent_since_recovery().find(|node| node.status.state == NodeState::Unknown);
-        awaited.map_or(Ok(()), |node| {
+        self.silent_since_recovery().next().map_or(Ok(()), |node| {
             Err(Obstacle::Unreported { volume: name.to_owned(), node: node.hostname() })
         })
     }

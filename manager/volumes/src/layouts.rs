@@ -11,7 +11,7 @@ use std::path::Path;
 use types::container_spec::{ContainerSpec, Mount, clean_path, plain_path};
 use types::image::ImageName;
 use types::node::NodeImage;
-use types::volume_layout::{DataPaths, Layout, names_data};
+use types::volume_layout::{DataPaths, Layout, PG_MAJOR, names_data};
 
 /// The variable with the directory of PostgreSQL.
 pub const PGDATA: &str = "PGDATA";
@@ -21,12 +21,31 @@ const DATA_OPTIONS: [&str; 4] = ["--datadir", "--data-dir", "--dbpath", "data_di
 /// Why a program may look for its files in another place than before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shift {
-    Target { old: String },
-    Subpath { old: String },
-    NewMount { path: String },
-    NewImageVolume { path: String },
-    ChangedSetting { name: String, old: String },
-    NewSetting { name: String, path: String },
+    Target {
+        old: String,
+    },
+    Subpath {
+        old: String,
+    },
+    NewMount {
+        path: String,
+    },
+    NewImageVolume {
+        path: String,
+    },
+    ChangedSetting {
+        name: String,
+        old: String,
+    },
+    NewSetting {
+        name: String,
+        path: String,
+    },
+    /// It finds them, but cannot read them.
+    MajorVersion {
+        old: String,
+        new: String,
+    },
 }
 
 impl fmt::Display for Shift {
@@ -39,6 +58,9 @@ impl fmt::Display for Shift {
             Self::NewImageVolume { path } => write!(f, "the image now declares the volume {path}"),
             Self::ChangedSetting { name, old } => write!(f, "{name} is no longer {old}"),
             Self::NewSetting { name, path } => write!(f, "{name} is now {path}"),
+            Self::MajorVersion { old, new } => {
+                write!(f, "PostgreSQL {new} does not start on the files of version {old}")
+            }
         }
     }
 }
@@ -63,10 +85,10 @@ pub fn keys_of_image(image: &NodeImage) -> impl Iterator<Item = &str> {
 #[must_use]
 pub fn image_paths(volumes: &[String], env: &[String]) -> DataPaths {
     let variables = env.iter().filter_map(|entry| entry.split_once('='));
-    DataPaths {
-        mounts: volumes.iter().map(|path| clean_path(path)).collect(),
-        settings: paths_of(variables.filter(|(name, _)| names_data(name))),
-    }
+    let mut settings = paths_of(variables.clone().filter(|(name, _)| names_data(name)));
+    let major = variables.filter(|(name, _)| *name == PG_MAJOR);
+    settings.extend(major.map(|(name, version)| (name.to_owned(), version.to_owned())));
+    DataPaths { mounts: volumes.iter().map(|path| clean_path(path)).collect(), settings }
 }
 
 /// The layout of a mount. It only has values that are paths within mounts, and so no passwords.
@@ -86,7 +108,12 @@ pub fn layout(
     let values = values_of(container);
     let mut image = image.cloned();
     if let Some(DataPaths { settings, .. }) = &mut image {
-        settings.retain(|name, path| !values.contains_key(name.as_str()) && matters(name, path));
+        let data = values.get(PGDATA).copied().or(settings.get(PGDATA).map(String::as_str));
+        let has_database = data.is_some_and(|path| innermost(&mounts, path) == Some(&target));
+        settings.retain(|name, path| match name.as_str() {
+            PG_MAJOR => has_database,
+            name => !values.contains_key(name) && matters(name, path),
+        });
     }
     let mut settings = paths_of(values.into_iter());
     settings.retain(|name, path| matters(name, path));
@@ -114,7 +141,15 @@ pub fn shift(
         other_setting(old, &new)
             .or_else(|| other_image_volume(old, &new))
             .or_else(|| other_mount(old, &new))
+            .or_else(|| other_major_version(old, &new))
     }
+}
+
+fn other_major_version(old: &Layout, new: &Layout) -> Option<Shift> {
+    let [old, new] =
+        [old, new].map(|layout| layout.image.as_ref()?.settings.get(PG_MAJOR).cloned());
+    let (old, new) = old.zip(new).filter(|(old, new)| old != new)?;
+    Some(Shift::MajorVersion { old, new })
 }
 
 fn other_setting(old: &Layout, new: &Layout) -> Option<Shift> {

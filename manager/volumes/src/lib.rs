@@ -15,6 +15,7 @@
 //! services must run together. `stacks` adds what Compose's rules record, and `layouts` has the paths at which
 //! programs expect their files. `docs/design/volumes.md` gives the reasons.
 
+mod binds;
 mod copies;
 mod groups;
 mod imports;
@@ -27,6 +28,7 @@ mod paths;
 mod placement;
 mod reports;
 mod saved_paths;
+mod sharing;
 mod slots;
 mod stacks;
 mod table;
@@ -40,6 +42,7 @@ use store::State;
 use types::volume_move::VolumeMove;
 use types::{NodeId, ServiceId};
 
+pub use binds::has_shared;
 pub use copies::{VolumeCopy, hostname, is_evicted};
 pub use groups::{Bond, Group, asks_to_spread, is_single, runs_on_one_node};
 pub use layouts::{

@@ -2,6 +2,7 @@
 //! restores them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use types::backup::RestoreKind;
 use types::node::SlotName;
@@ -11,7 +12,7 @@ use types::{Cluster, Node, NodeId};
 use crate::{Effect, Event, Volumes};
 
 impl Volumes<'_> {
-    /// The volumes of a node for which tasks would wait if it were gone. Tasks of global services
+    /// The volumes and paths of a node for which tasks would wait if it were gone. Tasks of global services
     /// belong to their node, so they never do.
     #[must_use]
     pub fn needed_on(&self, node: &Node) -> BTreeSet<String> {
@@ -28,6 +29,7 @@ impl Volumes<'_> {
             !self.copy(name, node.id).is_shared()
                 && self.needs(name, node.id).any(|(service, _)| !service.spec.mode.is_global())
         });
+        names.extend(self.paths_needed_on(node));
         names
     }
 
@@ -85,9 +87,11 @@ pub fn abandon_missing(cluster: &mut Cluster, node: &mut Node, names: &[String])
 /// Records that a move has switched: its volumes are no longer lost with its source. After a restore,
 /// a backup follows.
 pub fn note_switch(cluster: &mut Cluster, moving: &VolumeMove) {
-    cluster
-        .lost_volumes
-        .retain(|lost| lost.node != moving.from || !moving.volumes.contains(&lost.name));
+    let is_replaced = |name: &String| {
+        moving.volumes.contains(name)
+            || moving.replaced_paths().any(|path| Path::new(name).starts_with(path))
+    };
+    cluster.lost_volumes.retain(|lost| lost.node != moving.from || !is_replaced(&lost.name));
     if let Some(restore) =
         moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy)
         && let Some(record) =

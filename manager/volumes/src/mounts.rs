@@ -2,7 +2,7 @@
 
 use template::task::{TaskNode, expand};
 use types::container_spec::{Mount, MountKind};
-use types::volume_layout::is_data_path;
+use types::volume_layout::{data_binds, is_data_path};
 use types::{Node, Platform, Service, Task, TaskId, TaskSpec, Timestamp};
 
 /// Whether a mount binds a path in which an application can keep data.
@@ -11,11 +11,9 @@ pub fn is_data_bind(mount: &Mount) -> bool {
     mount.kind == MountKind::Bind && is_data_path(&mount.source)
 }
 
-/// The bind mounts that tie a task to their node. Under Docker's rules, none does.
+/// The bind mounts that tie a task to their node.
 pub fn written_binds(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
-    let mounts = spec.container.mounts.iter();
-    mounts
-        .filter(|mount| spec.rules().binds_tie_to_node() && !mount.read_only && is_data_bind(mount))
+    data_binds(&spec.container)
 }
 
 /// Whether tasks with this spec can depend on the volumes of nodes.
@@ -24,11 +22,12 @@ pub fn has_volumes(spec: &TaskSpec) -> bool {
     named_volumes(spec).next().is_some()
 }
 
-/// Mounts of named volumes, except those with a driver whose data every node reaches.
+/// Mounts of named volumes, except disposable ones, and those whose data every node reaches.
 pub fn named_volumes(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     // For a plugin this is unknown, so its volumes are included.
     store::volume_mounts(spec)
         .filter(|mount| mount.volume.driver_config.binds_to_node().unwrap_or(true))
+        .filter(|mount| !spec.container.is_disposable(&mount.target))
 }
 
 /// Those of [`named_volumes`] that the next task of a slot mounts again.

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use types::service::labels::DISPOSABLE;
+use types::stack::Rules;
+
 /// Nodes are given by their hostnames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
@@ -20,6 +23,10 @@ pub enum Obstacle {
         remedy: String,
     },
     OnlyBackup {
+        volume: String,
+    },
+    /// A stack declares it as external, so no task creates it.
+    External {
         volume: String,
     },
     /// Restored managers have not heard from a node that may have created the volume.
@@ -44,6 +51,7 @@ pub enum Obstacle {
     BindMount {
         source: String,
         node: String,
+        rules: Rules,
     },
     /// A task of another slot or service has yet to release the volume.
     InUse {
@@ -66,8 +74,14 @@ impl fmt::Display for Obstacle {
                 "volume {volume}, which has a backup but is on no node: to start without its \
                  data, run `swarmctl volume create --node NODE {volume}`"
             ),
+            Self::External { volume } => format!(
+                "the external volume {volume}, which no node has: correct its name, or run `swarmctl \
+                 volume create --node NODE {volume}`"
+            ),
             Self::Unreported { volume, node } => {
-                format!("node {node} to report whether it has volume {volume}")
+                format!(
+                    "node {node} to report whether it has volume {volume}: start that node, or remove it if it is gone"
+                )
             }
             Self::LeftSinceBackup { volume, source, nodes } => {
                 let found = if nodes.is_empty() {
@@ -94,7 +108,12 @@ impl fmt::Display for Obstacle {
                 }
                 text
             }
-            Self::BindMount { source, node } => format!(
+            Self::BindMount { source, node, rules } if !rules.is_managed_by_deploy() => format!(
+                "node {node}, which has the data of bind mount {source}: to use a copy, add a \
+                 constraint that selects its node; if the files may be lost, name the mount's target \
+                 in the label {DISPOSABLE}"
+            ),
+            Self::BindMount { source, node, .. } => format!(
                 "node {node}, which has the data of bind mount {source}: to use a copy, run \
                  `swarmctl stack move STACK --to NODE`; to start without it, add a constraint that \
                  selects one other node"

@@ -2,7 +2,7 @@
 //!
 //! For example, `db` runs on n1 with `/srv/pg`. The leader notes the path and its layout with n1. The
 //! note outlasts the service, and ends when `db` runs without that path or on another node, or when
-//! a successor takes the path over. Notes only serve warnings, and never place a task.
+//! a successor takes the path over. Notes serve the risks, and place a service without earlier tasks.
 
 use store::{State, VolumeKey};
 use types::container_spec::clean_path;

@@ -3,7 +3,6 @@
 //! No node reports a path, so its data is where the last task has mounted it. A restore stops that
 //! task and lists it, which leads from there to the target, as a move does for a volume.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use types::backup::{Subject, bound_paths, overlap};
@@ -13,9 +12,10 @@ use types::node::{Availability, NodeState};
 use types::stack::STACK_LABEL;
 use types::volume_layout::data_binds;
 use types::volume_move::{MovePhase, VolumeMove};
-use types::{Node, NodeId, Service, Task, TaskSpec};
+use types::{Node, NodeId, Task, TaskSpec};
 
 use crate::slots::may_have_written;
+use crate::stacks::on_node;
 use crate::{Obstacle, Placement, Volumes, hostname};
 
 /// Whether a task sees files that a restore replaces.
@@ -95,41 +95,14 @@ impl<'s> Volumes<'s> {
         Some(Obstacle::Restoring { target: hostname(self.state, moving.to) })
     }
 
-    /// The node of a task under Docker's rules, which tie no other task to its bind mounts: that of its
-    /// saved paths, or that on which a restore has stopped its predecessor.
+    /// The node on which a restore of its paths has stopped the predecessor of a task.
     pub(crate) fn saved_path_placement(&self, task: &Task) -> Option<Placement> {
-        let first_path = bound_paths(&task.spec.container).next()?;
-        let spec = &self.state.service(task.service_id)?.spec;
-        let takes_tasks = |node: &Node| {
-            node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
-        };
-        // A failover leaves the paths behind.
-        let stays = spec.backup().is_some_and(|settings| settings.failover.is_zero());
-        let saved = spec.saved_paths().pop_first().filter(|_| stays);
-        let (source, id) = match saved.filter(|_| !task.spec.rules().binds_tie_to_node()) {
-            Some(path) => (path.clone(), self.path_holder(task.backup_subject(), &path)?),
-            None => (first_path, self.node_of_stop(task).filter(|node| takes_tasks(node))?.id),
-        };
-        let node = self.state.node(id);
-        let constraints = &task.spec.placement.constraints;
-        // As under Compose's rules, a constraint releases the task.
-        if node.map_or(!constraints.is_empty(), |node| !all_match(constraints, node)) {
-            return None;
-        }
-        let obstacle = (!node.is_some_and(|node| takes_tasks(node))).then(|| Obstacle::BindMount {
-            source: source.clone(),
-            node: hostname(self.state, id),
-        });
-        let nodes = BTreeSet::from([id]);
-        Some(Placement { volumes: vec![source], nodes, obstacle, ..Placement::default() })
-    }
-
-    /// The saved path that keeps a service with Docker's rules away from a node.
-    #[must_use]
-    pub fn saved_path_outside(&self, service: &Service, node: NodeId) -> Option<String> {
-        let mut tie = self.saved_path_placement(&self.next_single_task(service))?;
-        let saved = service.spec.saved_paths();
-        tie.volumes.pop().filter(|path| saved.contains(path) && !tie.nodes.contains(&node))
+        let source = bound_paths(&task.spec.container).next()?;
+        let node = self.node_of_stop(task)?;
+        let takes_task = node.status.state == NodeState::Ready
+            && node.spec.availability == Availability::Active
+            && all_match(&task.spec.placement.constraints, node);
+        takes_task.then(|| on_node(source, node.id))
     }
 
     /// The target of the restore that has stopped the last task of a slot there for its paths.

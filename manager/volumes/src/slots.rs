@@ -3,7 +3,8 @@
 //! 1. It is the copy that the last task of the slot has used, wherever moves have taken it since.
 //! 2. A slot without such a task, as after a scale to 0, takes a copy that no other slot of its
 //!    service uses. It prefers the one that a slot with its name has used last.
-//! 3. If there is none, the volume is new, unless a backup shows that it has existed.
+//! 3. If there is none, it joins the other users of the volume: see `sharing`.
+//! 4. Without any, the volume is new, unless it is external or a backup shows that it has existed.
 //!
 //! `imports` has the exceptions for copies that users have made.
 
@@ -23,11 +24,11 @@ use crate::mounts::{
     future_task, has_slot_in_name, has_task_in_name, is_directory, lasting_volumes,
 };
 use crate::{
-    Obstacle, VolumeCopy, Volumes, fixed_name, is_single, named_volumes, runs_on_one_node,
-    saved_mounts,
+    Obstacle, VolumeCopy, Volumes, fixed_name, has_volumes, is_single, named_volumes,
+    runs_on_one_node, saved_mounts, written_binds,
 };
 
-/// The slots of one service that use the copies of each node, by the names of the volumes.
+/// The slots of one service that use the copies of each node, by the sources of the mounts.
 pub(crate) type SlotsByNode = HashMap<NodeId, HashMap<String, BTreeSet<u64>>>;
 
 /// The need of a task for the volume of one mount.
@@ -78,9 +79,11 @@ impl<'s> Volumes<'s> {
                 self.most_familiar(claim, copies)?
             }
         };
+        let found = if found.is_empty() { self.copies_to_join(claim) } else { found };
         let found = self.without_empty_start(claim, found)?;
         if found.is_empty() && !has_task_in_name(claim.mount) {
             self.check_reports_since_recovery(&claim.name)?;
+            self.check_not_external(claim)?;
         }
         Ok(found)
     }
@@ -99,6 +102,9 @@ impl<'s> Volumes<'s> {
             self.lost_on(copy.node).find(|lost| can_name(name, &lost.name))?;
             copy.state = VolumeState::Lost;
         } else if copy.state == VolumeState::New {
+            if self.is_given_up_on(copy.node, name) && !self.copies(name).is_empty() {
+                return None;
+            }
             // The list of a node lacks its newest volumes, and those beyond its limit.
             copy.state = VolumeState::Present;
         }
@@ -262,6 +268,9 @@ impl<'s> Volumes<'s> {
         };
         let saved = own.filter(|record| record.result.volumes.contains(name));
         let Some(record) = saved.or_else(of_other_service) else { return Ok(found) };
+        if record.result.node.is_some_and(|node| self.is_given_up_on(node, name)) {
+            return Ok(found);
+        }
         if found.is_empty() {
             // The node of the last backup also counts if other slots use the volume there.
             found.extend(record.result.node.map(|node| self.copy(name, node)));
@@ -277,7 +286,7 @@ impl<'s> Volumes<'s> {
         }
     }
 
-    fn slots_by_node(&self, service: ServiceId) -> RefMut<'_, SlotsByNode> {
+    pub(crate) fn slots_by_node(&self, service: ServiceId) -> RefMut<'_, SlotsByNode> {
         RefMut::map(self.slots_by_node.borrow_mut(), |by_service| {
             by_service.entry(service).or_insert_with(|| {
                 let mut slots = SlotsByNode::new();
@@ -300,11 +309,17 @@ impl<'s> Volumes<'s> {
             let holder = self.follow_moves(task, &name).unwrap_or(node);
             slots.entry(holder).or_default().entry(name).or_default().insert(task.slot);
         }
+        for mount in written_binds(&task.spec) {
+            let by_source = slots.entry(node).or_default();
+            by_source.entry(mount.source.clone()).or_default().insert(task.slot);
+        }
     }
 
     /// Notes an assignment that is not stored yet, so that no other slot takes the same copy.
     pub fn assign(&mut self, task: &Task, node: NodeId) {
-        self.add_user(&mut self.slots_by_node(task.service_id), task, node);
+        if has_volumes(&task.spec) || written_binds(&task.spec).next().is_some() {
+            self.add_user(&mut self.slots_by_node(task.service_id), task, node);
+        }
     }
 
     /// The slots that a service has, also if their tasks wait or have failed.

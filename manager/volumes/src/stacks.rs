@@ -10,18 +10,13 @@ use std::collections::BTreeSet;
 use types::constraint::all_match;
 use types::container_spec::Mount;
 use types::dependency::DependencyCondition;
-use types::node::{Availability, NodeState};
-use types::stack::home::node_paths;
 use types::stack::volumes::Derived;
 use types::stack::{Rules, STACK_LABEL};
 use types::volume::can_name;
 use types::{NodeId, Service, Stack, Task};
 
 use crate::mounts::{fixed_name, future_task, saved_mounts};
-use crate::slots::may_have_written;
-use crate::{
-    Obstacle, Placement, Volumes, asks_to_spread, hostname, runs_on_one_node, written_binds,
-};
+use crate::{Placement, Volumes, runs_on_one_node};
 
 impl<'s> Volumes<'s> {
     /// Ignores reserved nodes, so that a deployment can select them again.
@@ -136,15 +131,12 @@ impl<'s> Volumes<'s> {
         services.map(|sibling| &**sibling).filter(move |sibling| has_rules(sibling))
     }
 
-    /// Adds the demands of Compose's rules to the placement that a task has by its volumes.
+    /// Adds the demands of its paths to the placement that a task has by its volumes.
     pub(crate) fn with_recorded_nodes(
         &self,
         task: &Task,
         by_volumes: Option<Placement>,
     ) -> Option<Placement> {
-        if !task.spec.rules().keeps_sharers_together() {
-            return by_volumes;
-        }
         let by_data =
             by_volumes.into_iter().chain(self.bind_placement(task)).reduce(Placement::and);
         // Existing data outweighs a reservation. The next deployment then sends the files again.
@@ -181,83 +173,16 @@ impl<'s> Volumes<'s> {
         (data.peek().is_none() || data.any(|(_, holder)| holder == node.id)).then_some(node.id)
     }
 
-    /// The node to which its absolute paths or devices tie a service.
-    #[must_use]
-    pub fn node_of_paths(&self, service: &Service) -> Option<NodeId> {
-        if !service.spec.task.rules().binds_tie_to_node() {
-            return None;
-        }
-        self.bind_placement(&self.next_single_task(service))?.nodes.pop_first()
-    }
-
-    /// The source of a task's first writable bind mount, and the node that has its data.
-    fn written_path(&self, service: &Service, task: &Task) -> Option<(String, NodeId)> {
-        let home = self.record_of(task).map(|record| &record.home);
-        let mut written = written_binds(&task.spec).filter(|_| runs_on_one_node(&service.spec));
-        written.find_map(|mount| {
-            let recorded = self.recorded_node(task, mount);
-            let moved = home.filter(|home| recorded.is_some() && home.node == recorded);
-            let writers = self.state.tasks_of_service(task.service_id).filter(|earlier| {
-                may_have_written(earlier)
-                    && earlier.spec.container.mounts.iter().any(|used| used.source == mount.source)
-                    && moved.is_none_or(|home| earlier.meta.created_version > home.since)
-            });
-            let last = writers.max_by_key(|earlier| (earlier.meta.creation(), earlier.id));
-            Some((mount.source.clone(), last.and_then(|earlier| earlier.node_id).or(recorded)?))
-        })
-    }
-
-    /// A path that a task only reads or a device, and the node on which a deployment has found it.
-    fn read_path(&self, service: &Service, task: &Task) -> Option<(String, NodeId)> {
-        let spec = &service.spec;
-        let node = *self.record_of(task)?.home.readers.get(&spec.name)?;
-        let can_stay = runs_on_one_node(spec) || !asks_to_spread(&spec.task);
-        Some((node_paths(&task.spec.container).next().filter(|_| can_stay)?.path, node))
-    }
-
-    /// The node with a task's absolute paths and devices. Only a constraint releases the task.
-    pub(crate) fn bind_placement(&self, task: &Task) -> Option<Placement> {
-        let service = self.state.service(task.service_id)?;
-        let constraints = &task.spec.placement.constraints;
-        let (source, id) =
-            self.written_path(service, task).or_else(|| self.read_path(service, task))?;
-        let id = self.node_after_restores(task, id);
-        let node = self.state.node(id);
-        // The labels of a removed node are unknown, so a constraint must select its successor.
-        let selects_one_node = || {
-            let allowed = self.state.nodes().filter(|other| all_match(constraints, other));
-            !constraints.is_empty() && allowed.count() == 1
-        };
-        if node.map_or_else(selects_one_node, |node| !all_match(constraints, node)) {
-            return None;
-        }
-        let takes_tasks = node.is_some_and(|node| {
-            node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
-        });
-        let obstacle = (!takes_tasks).then(|| Obstacle::BindMount {
-            source: source.clone(),
-            node: hostname(self.state, id),
-        });
-        Some(Placement { obstacle, ..on_node(source, id) })
-    }
-
-    /// The absolute path or device that keeps a service away from a node.
-    #[must_use]
-    pub fn bind_outside(&self, service: &Service, node: NodeId) -> Option<String> {
-        let mut tie = self.bind_placement(&self.next_single_task(service))?;
-        tie.volumes.pop().filter(|_| !tie.nodes.contains(&node))
-    }
-
-    fn recorded_node(&self, task: &Task, mount: &Mount) -> Option<NodeId> {
+    pub(crate) fn recorded_node(&self, task: &Task, mount: &Mount) -> Option<NodeId> {
         *self.record_of(task)?.sources.get(&mount.source)?
     }
 
-    fn record_of(&self, task: &Task) -> Option<&'s Stack> {
+    pub(crate) fn record_of(&self, task: &Task) -> Option<&'s Stack> {
         let stack = self.state.service(task.service_id)?.spec.labels.get(STACK_LABEL)?;
         self.state.stack_by_name(stack).map(|record| &**record)
     }
 }
 
-fn on_node(source: String, node: NodeId) -> Placement {
+pub(crate) fn on_node(source: String, node: NodeId) -> Placement {
     Placement { volumes: vec![source], nodes: [node].into(), ..Placement::default() }
 }

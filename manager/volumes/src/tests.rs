@@ -273,12 +273,14 @@ fn slot_finds_its_own_copy_after_its_tasks_are_gone() {
     let second = world.add_task(2, None);
     assert_eq!(nodes(&world, &second), Some([id(1)].into()));
     let third = world.add_task(3, None);
-    assert_eq!(nodes(&world, &third), None, "both copies are taken");
+    assert_eq!(nodes(&world, &third), Some([id(1), id(3)].into()), "it creates no third copy");
 }
 
 #[test]
 fn only_copy_is_reserved_for_the_first_slot() {
-    let mut world = World::new(mounting("db"));
+    let mut spread = mounting("db");
+    Arc::make_mut(&mut spread.spec.task).placement.max_replicas = 1;
+    let mut world = World::new(spread);
     world.describe(2, &["db"], Occasion::Change);
     let [second, first] = [2, 1].map(|slot| world.add_task(slot, None));
     assert_eq!(world.volumes().placement(&first).unwrap().nodes, [id(2)].into());

@@ -21,7 +21,7 @@ enums! {
 crate::same_variants! {
     RiskKind = control::RiskKind {
         SecondWriter, LeftData, UnkeptData, SplitVolume, Ended, Undone, UnknownLabel, NoNode,
-        AddedLimit, Unprotected, Other
+        AddedLimit, Unprotected, OtherVersion, OtherProject, Other
     }
 }
 
@@ -43,7 +43,7 @@ messages! {
         warnings = other_warnings
     } + volume_nodes: BTreeMap {} ! warnings(all_texts)
     required Objection = control::Objection { kind, service, reason }
-    required Risk = control::Risk { kind, service, subject, nodes, problem, remedy }
+    required Risk = control::Risk { kind, service, subject, nodes, problem, remedy, is_accepted }
     default ObjectPlan = control::ObjectPlan { kind, name, effect, fields }
     default FieldChange = control::FieldChange { field, old, new }
     default TaskPlan = control::TaskPlan { name, effect, node, reason }

@@ -33,7 +33,7 @@ messages! {
     required NodeSpec = objects::NodeSpec { name, labels, role, availability }
     default NodeDescription = objects::NodeDescription {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
-        used_paths,
+        used_paths, given_up_volumes, pruned_volumes, shared_paths,
         feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
         unlisted_volumes, disk, is_disk_filling, missing_controllers,
     }

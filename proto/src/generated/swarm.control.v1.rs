@@ -893,6 +893,9 @@ pub struct Risk {
     /// The hostnames of the nodes whose copies of the subject are at risk, if it concerns certain copies.
     #[prost(string, repeated, tag = "6")]
     pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the user has accepted its kind, or has ordered exactly this. Otherwise, the write is refused.
+    #[prost(bool, tag = "7")]
+    pub is_accepted: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObjectPlan {
@@ -1985,6 +1988,8 @@ pub enum RiskKind {
     NoNode = 8,
     AddedLimit = 9,
     Unprotected = 10,
+    OtherVersion = 11,
+    OtherProject = 12,
 }
 impl RiskKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2004,6 +2009,8 @@ impl RiskKind {
             Self::NoNode => "RISK_KIND_NO_NODE",
             Self::AddedLimit => "RISK_KIND_ADDED_LIMIT",
             Self::Unprotected => "RISK_KIND_UNPROTECTED",
+            Self::OtherVersion => "RISK_KIND_OTHER_VERSION",
+            Self::OtherProject => "RISK_KIND_OTHER_PROJECT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2020,6 +2027,8 @@ impl RiskKind {
             "RISK_KIND_NO_NODE" => Some(Self::NoNode),
             "RISK_KIND_ADDED_LIMIT" => Some(Self::AddedLimit),
             "RISK_KIND_UNPROTECTED" => Some(Self::Unprotected),
+            "RISK_KIND_OTHER_VERSION" => Some(Self::OtherVersion),
+            "RISK_KIND_OTHER_PROJECT" => Some(Self::OtherProject),
             _ => None,
         }
     }

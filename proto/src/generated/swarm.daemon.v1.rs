@@ -826,6 +826,7 @@ pub struct UpdateVolumeResponse {
     #[prost(message, optional, tag = "1")]
     pub volume: ::core::option::Option<Volume>,
 }
+/// An absolute path as the name gives up the missing source of a bind mount.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeRequest {
     #[prost(string, tag = "1")]
@@ -1090,6 +1091,9 @@ pub struct FindDockerProjectRequest {
     /// The paths in containers at which bind mounts are examined.
     #[prost(string, repeated, tag = "3")]
     pub bind_targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The name of the project's directory. Without containers of the project, those from there count.
+    #[prost(string, tag = "4")]
+    pub directory: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindDockerProjectResponse {
@@ -1104,6 +1108,9 @@ pub struct FindDockerProjectResponse {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// Those of `volumes` that belong to Podman.
+    #[prost(string, repeated, tag = "4")]
+    pub podman_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DockerContainer {
@@ -1125,6 +1132,8 @@ pub struct DockerContainer {
     /// The plain volumes and bind mounts that have data.
     #[prost(message, repeated, tag = "7")]
     pub mounts: ::prost::alloc::vec::Vec<DockerMount>,
+    #[prost(string, tag = "8")]
+    pub project: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DockerMount {

@@ -967,6 +967,15 @@ pub struct NodeDescription {
     /// Only managers set it.
     #[prost(message, repeated, tag = "205")]
     pub used_paths: ::prost::alloc::vec::Vec<UsedPath>,
+    /// The removed volumes whose data a user has given up by name.
+    #[prost(string, repeated, tag = "206")]
+    pub given_up_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The volumes that a prune has moved to the trash.
+    #[prost(string, repeated, tag = "207")]
+    pub pruned_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The mount points of network file systems.
+    #[prost(string, repeated, tag = "208")]
+    pub shared_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(enumeration = "DiskState", tag = "210")]
     pub disk: i32,
     #[prost(enumeration = "CgroupController", repeated, tag = "211")]

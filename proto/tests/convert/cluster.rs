@@ -47,6 +47,9 @@ fn node_roundtrips() {
         description: Some(NodeDescription {
             hostname: "h".into(),
             used_paths: vec![UsedPath { source: "/srv".into(), layout: layout() }],
+            given_up_volumes: vec!["gone".into()],
+            pruned_volumes: vec!["pruned".into()],
+            shared_paths: vec!["/mnt/nfs".into()],
             feature_level: 2,
             has_unreadable_logs: true,
             is_disk_filling: true,

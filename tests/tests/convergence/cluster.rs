@@ -40,7 +40,12 @@ impl Manager {
         // The manager implements all three traits that the API needs.
         let store = manager.store.clone();
         let api = ControlApi::new(store, manager.clone(), manager.clone(), manager.clone());
-        (manager, api.as_caller(Caller::Local).with_system(system))
+        (
+            manager,
+            api.as_caller(Caller::Local)
+                .with_system(system)
+                .accepting(types::risk::RiskKinds::all()),
+        )
     }
 
     pub(super) fn world(&self) -> MutexGuard<'_, World> {

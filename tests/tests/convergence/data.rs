@@ -2,7 +2,7 @@
 //! loops in virtual time.
 //!
 //! The rule: confirmed data stays reachable by its service, with one writer, or it is in the `trash`.
-//! The exceptions are the `excuses`, such as a risk that a command has named. The test counts them.
+//! The exceptions are the `excuses`, such as a risk that the user has accepted. The test counts them.
 //!
 //! The `operator` issues each `command`. The `site` has the machines, each with a `disk`, on which
 //! they carry out the `orders` of the leader. Every running task writes numbered rows to its

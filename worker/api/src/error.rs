@@ -159,7 +159,9 @@ impl From<volume::Error> for Error {
                 ErrorKind::Exists
             }
             Cause::ProjectFiles(volume::ProjectFilesError::Invalid(_)) => ErrorKind::Invalid,
-            Cause::ProjectFiles(_) | Cause::Docker(_) => ErrorKind::Conflict,
+            Cause::ProjectFiles(_) | Cause::Docker(_) | Cause::MissingPath(_) => {
+                ErrorKind::Conflict
+            }
             Cause::NoSpace { .. } | Cause::NoSpaceForPath { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {

@@ -127,6 +127,12 @@ impl Volumes {
         Ok(self.store.remove(name).await?)
     }
 
+    /// Gives up the data of a path that is missing, so that its tasks start on a new one.
+    pub async fn abandon_path(&self, path: String) -> Result<(), Error> {
+        let store = self.store.clone();
+        Ok(background::blocking(move || store.abandon_path(&path)).await?)
+    }
+
     /// Removes the volumes of a removed stack. Returns each, or why it stays.
     pub async fn remove_of_stack(
         &self,

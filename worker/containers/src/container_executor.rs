@@ -261,7 +261,11 @@ impl Executor for ContainerExecutor {
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
             description.volumes = shared.volumes.describe();
-            description.removed_volumes = shared.volumes.removed();
+            let removed = shared.volumes.removed();
+            description.removed_volumes = removed.all.into();
+            description.given_up_volumes = removed.given_up.into();
+            description.pruned_volumes = shared.volumes.pruned();
+            description.shared_paths = shared.volumes.shared_paths();
             description.volume_drivers = shared.volumes.drivers();
             description.has_unreadable_logs = !shared.log_driver.keeps_logs();
             Ok(description)
@@ -400,6 +404,11 @@ impl Executor for ContainerExecutor {
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
         self.shared.volumes.restore_paths(&task);
+        // The paths of a task that runs already get their notes here.
+        if task.status.state == types::TaskState::Running {
+            let (volumes, running) = (self.shared.volumes.clone(), Arc::clone(&task));
+            tokio::task::spawn_blocking(move || volumes.note_written_paths(&running));
+        }
         let local_options = None;
         Arc::new(ContainerController::new(Arc::clone(&self.shared), task, RESOURCES, local_options))
     }

@@ -25,6 +25,7 @@ use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
 use crate::binds::Binds;
+use crate::directory::removed::Intent;
 use crate::reservation::Purpose;
 use crate::store::{Activity, Shared, Unmounting, User, VolumeStore, name_for_task};
 use crate::volume::{NewVolume, Volume};
@@ -332,7 +333,7 @@ impl VolumeStore {
             state.users.get(&task).map_or_else(|| task.to_string(), |user| user.name.clone());
         drop(state);
         for volume in &own {
-            self.keep(volume, Some(name.clone()))?;
+            self.keep(volume, Some(name.clone()), Intent::GiveUp)?;
         }
         if !own.is_empty() {
             self.shared.directory.remove_of_task(task)?;

@@ -7,7 +7,7 @@ mod imports;
 mod moves;
 mod owners;
 mod project;
-mod removed;
+pub(crate) mod removed;
 mod trash;
 
 use std::fs::Metadata;
@@ -321,7 +321,7 @@ fn sync_file_system(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(std::fs::File::open(path)?)?)
 }
 
-fn save_json(path: &Path, value: &impl serde::Serialize) -> Result<(), FileError> {
+pub(crate) fn save_json(path: &Path, value: &impl serde::Serialize) -> Result<(), FileError> {
     let save = || -> io::Result<()> { files::replace(path, &serde_json::to_vec(value)?) };
     save().map_err(failed_to("write", path))
 }

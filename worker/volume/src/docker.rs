@@ -10,6 +10,8 @@
 //! UID.GID/                       all of this again, if dockerd uses `userns-remap`
 //! ```
 //!
+//! Podman keeps its volumes in the same way, so its directories count as roots without containers.
+//!
 //! All functions block.
 
 mod roots;
@@ -35,6 +37,7 @@ use crate::{Error, IfNotEmpty, VolumeStore};
 
 const SERVICE_LABEL: &str = "com.docker.compose.service";
 const NUMBER_LABEL: &str = "com.docker.compose.container-number";
+const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 /// The usual size of a range in `/etc/subuid`.
 const REMAPPED_IDS: u32 = 65536;
@@ -45,6 +48,7 @@ const SPARE_BYTES: u64 = 64 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DockerContainer {
     pub name: String,
+    pub project: String,
     /// `None` for a container of `docker compose run`.
     pub service: Option<String>,
     pub number: u64,
@@ -136,7 +140,7 @@ struct Root {
 
 impl Docker {
     pub fn of_machine() -> Result<Self, Error> {
-        Self::at(roots::find())
+        Self::at(roots::find().into_iter().chain(roots::of_podman()))
     }
 
     pub fn at(dirs: impl IntoIterator<Item = PathBuf>) -> Result<Self, Error> {
@@ -157,23 +161,41 @@ impl Docker {
         Ok(Self(roots))
     }
 
-    /// The containers of a project. Bind mounts are only examined at `bind_targets`.
+    /// The containers of a project, or else those that Compose has started in a directory with this
+    /// name. Bind mounts are only examined at `bind_targets`.
     pub fn containers(
         &self,
         project: &str,
+        directory: &str,
         bind_targets: &BTreeSet<String>,
     ) -> Result<Vec<DockerContainer>, Error> {
-        let mut found = BTreeMap::new();
+        let mut all = vec![];
         for root in &self.0 {
-            for stored in root.containers()? {
-                if stored.label(PROJECT_LABEL).is_some_and(|own| own.eq_ignore_ascii_case(project))
-                    && !found.contains_key(stored.name())
-                {
-                    found.insert(stored.name().to_owned(), root.describe(&stored, bind_targets)?);
-                }
+            all.extend(root.containers()?.into_iter().map(|stored| (root, stored)));
+        }
+        let has_name = |stored: &StoredContainer| {
+            stored.label(PROJECT_LABEL).is_some_and(|own| own.eq_ignore_ascii_case(project))
+        };
+        let is_from_there = |stored: &StoredContainer| {
+            let name = stored.label(DIRECTORY_LABEL).and_then(|path| Path::new(path).file_name());
+            name.is_some_and(|name| name == directory)
+        };
+        let has_project = all.iter().any(|(_, stored)| has_name(stored));
+        all.retain(
+            |(_, stored)| if has_project { has_name(stored) } else { is_from_there(stored) },
+        );
+        let mut found = BTreeMap::new();
+        for (root, stored) in all {
+            if !found.contains_key(stored.name()) {
+                found.insert(stored.name().to_owned(), root.describe(&stored, bind_targets)?);
             }
         }
         Ok(found.into_values().collect())
+    }
+
+    /// Whether the volume with this name is one of Podman.
+    pub fn is_of_podman(&self, volume: &str) -> Result<bool, Error> {
+        Ok(self.volume(volume)?.is_some_and(|(dir, _)| roots::is_of_podman(&dir)))
     }
 
     /// Whether a volume is a plain directory with files.
@@ -208,6 +230,11 @@ impl Docker {
         })?;
         if !real.is_dir() {
             return Err(Error::Docker(format!("{source:?} is not a directory")));
+        }
+        if !is_path && roots::is_of_podman(&dir) && roots::is_mounted(source) {
+            return Err(Error::Docker(format!(
+                "a container of Podman uses {source}, so a copy could be inconsistent: stop it first"
+            )));
         }
         let is_inside = |mount: &StoredMount| {
             mount.name == source
@@ -290,6 +317,7 @@ impl Root {
         let is_one_off = stored.label(ONE_OFF_LABEL) == Some("True");
         Ok(DockerContainer {
             name: stored.name().to_owned(),
+            project: stored.label(PROJECT_LABEL).unwrap_or_default().to_owned(),
             service: stored.label(SERVICE_LABEL).filter(|_| !is_one_off).map(str::to_owned),
             number: stored.label(NUMBER_LABEL).and_then(|text| text.parse().ok()).unwrap_or(1),
             is_running: self.is_running(stored),

@@ -69,6 +69,8 @@ pub enum Error {
         "{path} needs {needed_mib} MiB with a reserve, but its disk has only {free_mib} MiB free"
     )]
     NoSpaceForPath { path: String, needed_mib: u64, free_mib: u64 },
+    #[error("the data of {0} is missing: mount its disk")]
+    MissingPath(String),
     /// An absolute path cannot be saved or restored. The reason is a clause.
     #[error("cannot use {path}: {reason}")]
     RefusedPath { path: String, reason: String },

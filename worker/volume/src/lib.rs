@@ -14,6 +14,8 @@
 //! .shadows/NAME/         the `CachedShadow` that scheduled backups keep between their runs
 //! .waiting/NAME/         files of a project for a volume that no task has created yet
 //! .removed.json          the names of the latest volumes that users have removed
+//! .given-up.json         those of them that were not just pruned
+//! .paths.json            the absolute paths to which tasks have written
 //! .kept/RANDOM/          an entry of the trash: the directory of a volume, with `entry.json`
 //! .kept/clock.json       the time for which the daemon has run, from which entries get their age
 //! .trash/                discarded files, which are being deleted
@@ -45,9 +47,11 @@ mod shadow;
 mod store;
 mod trash;
 mod volume;
+mod written_paths;
 
 pub use archives::{Export, IfNotEmpty, Import};
 pub use attach::{HasRun, VolumeRequest};
+pub use directory::removed::RemovedVolumes;
 pub use directory::size as directory_size;
 pub use docker::{Docker, DockerContainer, DockerData, DockerMount};
 pub use error::Error;

@@ -25,6 +25,7 @@ impl VolumeStore {
     /// Adopts the owners that the leader has listed. Blocks.
     pub fn set_owners(&self, list: &OwnerList) {
         self.shared.lock().is_without_swarm = false;
+        self.shared.lock().listed = list.volumes.keys().cloned().collect();
         let revision = Revision { recovered_at: list.recovered_at, version: list.version };
         for (name, owners) in &list.volumes {
             // The task of a removed service still writes while it stops.

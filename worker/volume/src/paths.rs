@@ -58,6 +58,7 @@ impl VolumeStore {
     /// # Errors
     /// [`Error::RefusedPath`] if no backup may have it.
     pub fn measure_path(&self, path: &str) -> Result<u64, Error> {
+        self.check_present(path)?;
         let resolved = self.checked(path)?;
         let metadata = resolved.metadata().map_err(failed_to("open", Path::new(path)))?;
         if !metadata.is_dir() && !metadata.is_file() {
@@ -69,6 +70,7 @@ impl VolumeStore {
 
     /// Like [`Self::begin_export`], for a path. Blocks.
     pub fn begin_path_export(&self, path: &str) -> Result<Export, Error> {
+        self.check_present(path)?;
         let resolved = self.checked(path)?;
         let aliases = self.aliases(path, &resolved);
         let reservation =
@@ -79,6 +81,10 @@ impl VolumeStore {
             exported_path: Some(ExportedPath { resolved, aliases }),
             _reservation: reservation,
         })
+    }
+
+    fn check_present(&self, path: &str) -> Result<(), Error> {
+        if self.is_missing(path) { Err(Error::MissingPath(path.to_owned())) } else { Ok(()) }
     }
 
     /// The sources of bind mounts that only share files with a path because of symbolic links. Blocks.

@@ -5,7 +5,7 @@
 
 mod removal;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
 use crate::binds::Binds;
 use crate::collector::Collector;
+use crate::directory::removed::{Intent, RemovedVolumes};
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::Purpose;
@@ -31,10 +32,8 @@ use crate::room::Room;
 use crate::shadow::cache::Cache;
 use crate::trash::Trash;
 use crate::volume::{NewVolume, Volume, VolumeSummary};
+use crate::written_paths::WrittenPaths;
 use crate::{Error, local};
-
-/// Number of recently removed volumes whose names a node reports to the managers.
-const REMOVED_MAX: usize = 64;
 
 /// The volumes of a node. Clones share all state.
 #[derive(Clone, Debug)]
@@ -59,6 +58,8 @@ pub(crate) struct Shared {
     pub(crate) receiving: Mutex<()>,
     /// Held while the names of removed volumes are saved. Lock it after `writing`, and before `state`.
     saving_removed: Mutex<()>,
+    /// No other lock is taken while this one is held.
+    pub(crate) written_paths: Mutex<WrittenPaths>,
     /// Requests to plugins that continue in the background.
     pub(crate) background: TaskTracker,
     changed: watch::Sender<()>,
@@ -76,8 +77,9 @@ pub(crate) struct State {
     pub(crate) unmounting: BTreeMap<(String, TaskId), Unmounting>,
     /// Volumes that an operation, such as an import, uses exclusively.
     pub(crate) reserved: BTreeMap<String, Purpose>,
-    /// The names of the volumes that were removed on request, the latest one last.
-    removed: VecDeque<String>,
+    removed: RemovedVolumes,
+    /// The volumes in the leader's latest list of owners.
+    pub(crate) listed: BTreeSet<String>,
     /// This node's progress in each of its moves, by ID. `None` until the managers send the IDs.
     pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
     /// Whether the machine is known to be in no swarm, so that no service can own a new volume.
@@ -130,14 +132,15 @@ impl State {
         self.users.values().filter(move |user| user.volumes.contains(volume))
     }
 
+    pub(crate) fn has_given_up(&self, name: &String) -> bool {
+        self.removed.given_up.contains(name)
+    }
+
     /// Removes a volume and, unless it is anonymous, notes its removal for the managers.
-    fn forget(&mut self, volume: &Volume) {
+    fn forget(&mut self, volume: &Volume, intent: Intent) {
         self.volumes.remove(&volume.name);
         if !volume.labels.contains_key(ANONYMOUS_LABEL) {
-            self.removed.push_back(volume.name.clone());
-            if self.removed.len() > REMOVED_MAX {
-                self.removed.pop_front();
-            }
+            self.removed.add(&volume.name, intent);
         }
     }
 
@@ -265,6 +268,7 @@ impl VolumeStore {
                 writing: Mutex::default(),
                 receiving: Mutex::default(),
                 saving_removed: Mutex::default(),
+                written_paths: Mutex::new(WrittenPaths::read(dir)),
                 background: TaskTracker::new(),
                 changed: watch::Sender::default(),
             }),
@@ -378,15 +382,15 @@ impl VolumeStore {
 
     /// The latest volumes that were removed on request, which the managers must not consider lost.
     /// Blocks.
-    pub fn removed(&self) -> Vec<String> {
+    pub fn removed(&self) -> RemovedVolumes {
         let mut guard = self.shared.lock();
         let state = &mut *guard;
-        let earlier_count = state.removed.len();
+        let earlier = state.removed.clone();
         // An earlier removal does not explain the absence of a new volume with the same name.
         state.removed.retain(|name| !state.volumes.contains_key(name));
-        let names: Vec<String> = state.removed.iter().cloned().collect();
+        let names = state.removed.clone();
         drop(guard);
-        if names.len() != earlier_count {
+        if names != earlier {
             self.shared.save_removed();
         }
         names

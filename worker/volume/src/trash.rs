@@ -46,6 +46,9 @@ pub(crate) struct Record {
     is_short_lived: bool,
     /// Whether a deployer has created the volume.
     is_confined: bool,
+    /// Whether a prune has removed the volume, so that no user has given up its data.
+    #[serde(default)]
+    is_pruned: bool,
 }
 
 #[derive(Debug)]
@@ -118,6 +121,7 @@ impl Trash {
             entered: self.now(),
             is_short_lived: is_short_lived(volume),
             is_confined: volume.labels.contains_key(CONFINED_LABEL),
+            is_pruned: false,
         }
     }
 }

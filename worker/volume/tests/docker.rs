@@ -28,8 +28,8 @@ fn stored_state_of_a_container_only_counts_while_dockerd_runs() {
     write(root, "volumes/metadata.db", "");
     let is_running = || {
         let docker = Docker::at([root.to_owned(), root.join("missing")]).unwrap();
-        assert_eq!(docker.containers("shop", &BTreeSet::new()).unwrap(), []);
-        docker.containers("blog", &BTreeSet::new()).unwrap()[0].is_running
+        assert_eq!(docker.containers("shop", "", &BTreeSet::new()).unwrap(), []);
+        docker.containers("blog", "", &BTreeSet::new()).unwrap()[0].is_running
     };
     assert!(!is_running());
     let database = File::open(root.join("volumes/metadata.db")).unwrap();

@@ -362,9 +362,9 @@ async fn volume_that_a_plugin_already_has_is_used() {
     assert!(!requests.lock().contains(&"VolumeDriver.Create".to_owned()));
 
     store.remove("other").await.unwrap();
-    assert_eq!(store.removed(), ["other"]);
+    assert_eq!(store.removed().all, ["other"]);
     store.create(named("other")).await.unwrap();
-    assert!(store.removed().is_empty());
+    assert!(store.removed().all.is_empty());
 }
 
 #[tokio::test]
@@ -404,12 +404,12 @@ async fn removals_are_reported_after_a_restart() {
     drop(store);
     let restarted = open(dir.path());
     assert!(restarted.list().is_empty());
-    assert_eq!(restarted.removed(), ["gone", "again"]);
+    assert_eq!(restarted.removed().all, ["gone", "again"]);
 
     // The loss of a new volume with an old name is no removal.
     restarted.create(named("again")).await.unwrap();
-    assert_eq!(restarted.removed(), ["gone"]);
+    assert_eq!(restarted.removed().all, ["gone"]);
     drop(restarted);
     std::fs::remove_dir_all(dir.path().join("volumes/again")).unwrap();
-    assert_eq!(open(dir.path()).removed(), ["gone"]);
+    assert_eq!(open(dir.path()).removed().all, ["gone"]);
 }

@@ -71,11 +71,11 @@ fn request(name: &str) -> VolumeRequest {
 async fn removed_and_replaced_data_comes_back() {
     let (dir, store) = new_store();
     let first = remove_new(&store, of_stack("db", "shop"), "first").await;
-    assert_eq!(store.removed(), ["db"]);
+    assert_eq!(store.removed().all, ["db"]);
     let store = open(dir.path());
     store.restore_entry(&first, RestoreMode::Fail, None, None).unwrap();
     assert_eq!(store.get("db").unwrap().volume.labels[STACK_LABEL], "shop");
-    assert!(store.removed().is_empty() && entries(&store).is_empty());
+    assert!(store.removed().all.is_empty() && entries(&store).is_empty());
     assert!(store.describe()[0].imported_at.is_set(), "it ends the state `missing`");
     assert!(store.get("db").unwrap().volume.is_kept(), "a service may be waiting for it");
 

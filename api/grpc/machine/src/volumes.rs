@@ -134,6 +134,10 @@ async fn remove(
     api: &Volumes,
     request: wire::RemoveVolumeRequest,
 ) -> Reply<wire::RemoveVolumeResponse> {
+    if request.name.starts_with('/') {
+        api.abandon_path(request.name).await.map_err(status::of)?;
+        return Ok(wire::RemoveVolumeResponse::default());
+    }
     let removed = api.remove(&request.name).await.map_err(status::of)?;
     let warnings = Vec::from_iter(removed.warning());
     Ok(wire::RemoveVolumeResponse { warnings, disposal: Some(removed.disposal.into()) })

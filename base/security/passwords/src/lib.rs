@@ -82,7 +82,8 @@ pub fn parse(file: &[u8]) -> Result<Users, Error> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (name, user) = parse_line(line, has_invalid_bytes).map_err(|problem| Error::Line(index + 1, problem))?;
+        let (name, user) = parse_line(line, has_invalid_bytes)
+            .map_err(|problem| Error::Line(index + 1, problem))?;
         if by_name.insert(name.into(), user).is_some() {
             return Err(Error::Line(index + 1, Problem::Duplicate));
         }

@@ -11,8 +11,10 @@ use crate::backup::BackupSettings;
 use crate::bandwidth::{RECEIVE_LABEL, SEND_LABEL};
 use crate::blocked::BLOCKED_LABEL;
 use crate::network::PublishMode;
+use crate::risk::RiskKinds;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
+use crate::volume::WRITERS_LABEL;
 
 /// Prefix of the keys of the labels that belong to a deployment, and are rolled back with it.
 pub const UPDATE_PREFIX: &str = "swarm.update-";
@@ -28,6 +30,12 @@ pub const BACKUP: &str = "swarm.backup";
 pub const BACKUP_COMMAND: &str = "swarm.backup-command";
 /// The absolute paths that a service had when its schedule began. Only the managers set it.
 pub const BACKUP_PATHS: &str = "swarm.backup-paths";
+/// The kinds of risks that the write which sets this label may add. Nodes can have it too.
+pub const ACCEPT: &str = "swarm.accept";
+/// The paths in the container whose files may be lost, with commas between them.
+pub const DISPOSABLE: &str = "swarm.disposable";
+/// The copy of [`DISPOSABLE`] in the labels of the container. Only the managers set it.
+pub const DISPOSABLE_PATHS: &str = "swarm.disposable-paths";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
@@ -36,7 +44,7 @@ const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 pub const BACKUP_IF_UNNAMED: &str = "swarm.backup-if-unnamed";
 
 /// The keys of all labels that are settings.
-pub const ALL: [&str; 9] = [
+pub const ALL: [&str; 12] = [
     ROUTE,
     UPDATE_LISTEN_TIMEOUT,
     UPDATE_STEPS,
@@ -46,25 +54,44 @@ pub const ALL: [&str; 9] = [
     REBALANCE,
     BACKUP,
     BACKUP_COMMAND,
+    ACCEPT,
+    DISPOSABLE,
+    WRITERS_LABEL,
 ];
 
 /// The keys of the settings in the labels of a container.
 pub const OF_CONTAINERS: [&str; 3] = [RECEIVE_LABEL, SEND_LABEL, BLOCKED_LABEL];
 
 /// The words after `swarm.` in the labels that the swarm itself sets.
-const GENERATED: [&str; 5] = ["backup-paths", "compose", "confined", "files", "run"];
+const GENERATED: [&str; 6] =
+    ["backup-paths", "compose", "confined", "disposable-paths", "files", "run"];
+
+/// The words after `swarm.` in the labels of other programs that resemble a setting.
+const OF_OTHER_PROGRAMS: [&str; 2] = ["autoscaler", "cronjob"];
+
+/// The setting of which an unknown label is probably a misspelling.
+#[must_use]
+pub fn misspelled_setting(key: &str) -> Option<&'static str> {
+    let lowercase = key.to_lowercase();
+    let word = lowercase.strip_prefix("swarm.")?.split('.').next()?;
+    let extended = || settings().rfind(|known| lowercase.starts_with(*known));
+    let nearest = crate::similar::similar(key, settings()).or_else(extended);
+    nearest.filter(|_| !OF_OTHER_PROGRAMS.contains(&word))
+}
+
+fn settings() -> impl DoubleEndedIterator<Item = &'static str> {
+    ALL.into_iter().chain(crate::schedule::LABELS).chain(OF_CONTAINERS)
+}
 
 /// The advice for a label that starts with `swarm.` and means nothing, with the nearest key.
 #[must_use]
 pub fn advice_if_unknown(key: &str) -> Option<String> {
     let lowercase = key.to_lowercase();
     let word = lowercase.strip_prefix("swarm.")?.split('.').next()?;
-    let known = || ALL.into_iter().chain(crate::schedule::LABELS).chain(OF_CONTAINERS);
-    if GENERATED.contains(&word) || known().any(|known| known == key) {
+    if GENERATED.contains(&word) || settings().any(|known| known == key) {
         return None;
     }
-    let extended = || known().rfind(|known| lowercase.starts_with(*known));
-    Some(match crate::similar::similar(key, known()).or_else(extended) {
+    Some(match misspelled_setting(key) {
         Some(nearest) => format!("did you mean {nearest}?"),
         None => "remove it, unless another program reads it".to_owned(),
     })
@@ -82,6 +109,11 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
         AUTOSCALE => Autoscale::parse(value).map(drop),
         REBALANCE => parse_boolean(value).map(drop),
         BACKUP => BackupSettings::parse(value).map(drop),
+        ACCEPT => value.parse::<RiskKinds>().map(drop),
+        DISPOSABLE if !value.split(',').all(|path| path.trim().starts_with('/')) => {
+            Err("it must have absolute paths of the container, with commas between them".to_owned())
+        }
+        WRITERS_LABEL if value != "many" => Err("it must be many".to_owned()),
         _ => Ok(()),
     }
 }

@@ -19,7 +19,9 @@ pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
 /// Refuses a part of a file in which [`decode`] has replaced bytes.
 pub fn check_value(value: &str) -> Result<(), &'static str> {
     if value.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("it is not valid UTF-8, or has the character U+FFFD: save the file as UTF-8, without that character");
+        return Err(
+            "it is not valid UTF-8, or has the character U+FFFD: save the file as UTF-8, without that character",
+        );
     }
     Ok(())
 }

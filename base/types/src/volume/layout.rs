@@ -21,6 +21,11 @@ const MACHINE_PATHS: [&str; 12] = [
     "/var/run",
 ];
 
+/// The directory whose files are never data, in a container and on a node.
+pub const TMP: &str = "/tmp";
+/// The variable in which the images of PostgreSQL have their major version.
+pub const PG_MAJOR: &str = "PG_MAJOR";
+
 /// How the containers of a service see one mount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
@@ -38,7 +43,8 @@ pub struct Layout {
 pub struct DataPaths {
     /// The targets of writable mounts, or the paths of `VOLUME`.
     pub mounts: BTreeSet<String>,
-    /// Paths by the name of their variable or option, such as `PGDATA` or `--datadir`.
+    /// Paths by the name of their variable or option, such as `PGDATA` or `--datadir`. An image also
+    /// has its [`PG_MAJOR`] here.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -54,6 +60,7 @@ pub struct UsedPath {
 pub fn is_data_path(source: &str) -> bool {
     let path = Path::new(source);
     path.parent().is_some()
+        && path != Path::new(TMP)
         && path.extension().is_none_or(|extension| extension != "sock")
         && !MACHINE_PATHS.iter().any(|prefix| path.starts_with(prefix))
 }
@@ -61,7 +68,12 @@ pub fn is_data_path(source: &str) -> bool {
 /// The bind mounts in which a container can store data.
 pub fn data_binds(container: &ContainerSpec) -> impl Iterator<Item = &Mount> {
     let written = container.mounts.iter().filter(|mount| !mount.read_only);
-    written.filter(|mount| mount.kind == MountKind::Bind && is_data_path(&mount.source))
+    written.filter(|mount| {
+        mount.kind == MountKind::Bind
+            && is_data_path(&mount.source)
+            && Path::new(&*mount.target) != Path::new(TMP)
+            && !container.is_disposable(&mount.target)
+    })
 }
 
 /// Whether the name of a variable suggests that it selects a directory of data, as `PGDATA` does.
@@ -70,11 +82,13 @@ pub fn names_data(variable: &str) -> bool {
     ["DATA", "DATADIR", "DATA_DIR", "DATA_PATH"].iter().any(|end| variable.ends_with(*end))
 }
 
-/// Those entries of an image's `ENV` that select directories of data.
+/// Those entries of an image's `ENV` that select directories of data, or their format.
 #[must_use]
 pub fn data_variables(env: &[String]) -> Vec<String> {
     let selects_data = |entry: &&String| {
-        entry.split_once('=').is_some_and(|(name, path)| names_data(name) && path.starts_with('/'))
+        entry.split_once('=').is_some_and(|(name, path)| {
+            name == PG_MAJOR || (names_data(name) && path.starts_with('/'))
+        })
     };
     env.iter().filter(selects_data).cloned().collect()
 }

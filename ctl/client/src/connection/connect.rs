@@ -30,14 +30,16 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use types::access::ClientRole;
+use types::risk::RiskKinds;
 use types::{Node, NodeId, Timestamp};
 
 pub use self::failover::finish_learning;
 use self::failover::{SshContext, StandIn};
+use crate::connection::consent::Consent;
 use crate::connection::context::managers::KnownFile;
 use crate::connection::context::{self, ContextStore, Document};
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT, SshHost};
-use crate::connection::level::CheckedChannel;
+use crate::connection::level::{CheckedChannel, check_managers};
 use crate::connection::ssh::{Audience, Login, SharedSsh, SshStream};
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
@@ -59,6 +61,7 @@ pub struct Host {
     /// The node that the user has selected for commands about containers, images and volumes.
     node: Option<String>,
     audience: Audience,
+    accepted: RiskKinds,
 }
 
 #[derive(Clone)]
@@ -88,7 +91,13 @@ impl Host {
     }
 
     fn new(transport: Transport) -> Self {
-        Self { transport, permits_stale: false, node: None, audience: Audience::User }
+        Self {
+            transport,
+            permits_stale: false,
+            node: None,
+            audience: Audience::User,
+            accepted: RiskKinds::default(),
+        }
     }
 
     /// The same host, whose connections print nothing. `ssh` can still ask for a password.
@@ -98,6 +107,11 @@ impl Host {
 
     pub fn with_stale(self, permits_stale: bool) -> Self {
         Self { permits_stale, ..self }
+    }
+
+    /// The same host, for writes that may add risks of these kinds.
+    pub fn accepting(self, accepted: RiskKinds) -> Self {
+        Self { accepted, ..self }
     }
 
     /// Selects the node whose containers, images and volumes the command manages.
@@ -213,7 +227,9 @@ impl Host {
             },
         };
         let connection = Connection { permits_stale: self.permits_stale, ..established };
-        Ok(Connection { node: self.node.clone(), ..connection })
+        let may_ask = matches!(self.audience, Audience::User);
+        let consent = Consent { accepted: self.accepted.clone(), may_ask };
+        Ok(Connection { node: self.node.clone(), consent, ..connection })
     }
 }
 
@@ -270,6 +286,7 @@ pub struct Connection {
     /// The selected node. Otherwise, requests concern the machine of the daemon.
     node: Option<String>,
     level_check: Arc<tokio::sync::OnceCell<()>>,
+    consent: Consent,
 }
 
 impl Connection {
@@ -281,6 +298,7 @@ impl Connection {
             permits_stale: false,
             node: None,
             level_check: Arc::default(),
+            consent: Consent::default(),
         }
     }
 
@@ -308,9 +326,29 @@ impl Connection {
     pub fn control(&self) -> ControlClient {
         let inner =
             ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
-        let channel = CheckedChannel { inner, checked: self.level_check.clone() };
+        let channel = CheckedChannel {
+            inner,
+            checked: self.level_check.clone(),
+            consent: self.consent.clone(),
+        };
         ControlClient::new(rpc::Channel::new(InterceptedService::new(channel, Traced)))
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// Fails if the managers are too old for this client, as its first change would.
+    pub async fn check_release(&self) -> Result<(), Error> {
+        self.level_check.get_or_try_init(|| check_managers(self.channel.clone())).await?;
+        Ok(())
+    }
+
+    /// The kinds of risks that the user has accepted in advance.
+    pub fn accepted(&self) -> &RiskKinds {
+        &self.consent.accepted
+    }
+
+    /// The same connection, which accepts these kinds of risks, and asks about no others.
+    pub fn accepting(self, accepted: RiskKinds) -> Self {
+        Self { consent: Consent { accepted, may_ask: false }, ..self }
     }
 
     /// The number of nodes in the manager's own state. It needs no leader, and prints no warning.

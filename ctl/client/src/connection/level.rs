@@ -17,10 +17,11 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Error};
-use tower::{Service, ServiceExt as _};
+use tower::Service;
 use types::feature_level::{FEATURE_LEVEL, of_node};
 use types::node::NodeState;
 
+use crate::connection::consent::Consent;
 use crate::connection::stale::ControlChannel;
 use crate::output;
 
@@ -38,6 +39,7 @@ pub(crate) struct CheckedChannel {
     pub(crate) inner: ControlChannel,
     /// Set once the managers have passed the check. All clients of a connection share it.
     pub(crate) checked: Arc<OnceCell<()>>,
+    pub(crate) consent: Consent,
 }
 
 impl Service<Request<Body>> for CheckedChannel {
@@ -50,7 +52,7 @@ impl Service<Request<Body>> for CheckedChannel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let Self { inner, checked } = self.clone();
+        let Self { inner, checked, consent } = self.clone();
         let path = request.uri().path();
         let needs_check = proto::changes_cluster(path) && !ALWAYS_ALLOWED.contains(&path);
         async move {
@@ -58,7 +60,7 @@ impl Service<Request<Body>> for CheckedChannel {
             if needs_check && let Err(status) = checked.get_or_try_init(check).await {
                 return Ok(status.into_http());
             }
-            let response = inner.oneshot(request).await?;
+            let response = consent.send(inner, request).await?;
             if response.headers().contains_key(proto::RAISED_KEY) {
                 output::note(
                     "The swarm now uses a feature of this release, so `swarmctl upgrade --rollback` \
@@ -71,7 +73,7 @@ impl Service<Request<Body>> for CheckedChannel {
     }
 }
 
-async fn check_managers(channel: Channel) -> Result<(), Status> {
+pub(super) async fn check_managers(channel: Channel) -> Result<(), Status> {
     // The answer of one manager suffices, and does not wait for a leader.
     let client = ControlClient::new(rpc::Channel::new(channel))
         .with_metadata(proto::STALE_KEY, MetadataValue::from_static("true"));
@@ -87,7 +89,7 @@ fn check_levels(managers: &[NodeView]) -> Result<(), Status> {
     match nodes.find(|node| of_node(node).is_some_and(|level| level < FEATURE_LEVEL)) {
         None => Ok(()),
         Some(node) => Err(Status::failed_precondition(format!(
-            "manager {} has version {}, so this later swarmctl only reads, upgrades and adds nodes: \
+            "manager {} has version {}, so this later swarmctl cannot change or plan its services: \
              run `swarmctl upgrade`, or use the swarmctl of that version",
             node.hostname(),
             node.engine_version()

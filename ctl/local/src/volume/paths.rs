@@ -112,6 +112,7 @@ fn risks(
             service: (*services_by_path.get(path)?).clone(),
             subject: path.clone(),
             nodes: vec![hostname.to_owned()],
+            is_accepted: false,
             problem: format!("on node {hostname}, {}", writer.problem()),
             remedy: writer.remedy().to_owned(),
         })

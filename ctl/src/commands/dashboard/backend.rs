@@ -325,6 +325,8 @@ impl Backend for Client {
 
     fn apply(&self, action: Action, content: Vec<u8>) -> Call<'_, ()> {
         self.call(async move |connection| {
+            // The user has confirmed a plan with its risks, and the swarm has not changed since.
+            let connection = connection.accepting(types::risk::RiskKinds::all());
             Box::pin(actions::apply(&connection, &action, content)).await
         })
     }

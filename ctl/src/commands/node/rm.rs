@@ -13,13 +13,13 @@ use super::uninstall::{self, Confirmation};
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node rm n4
-  swarmctl node rm --force n4      Remove a node that is not down, or give up its volumes
+  swarmctl node rm --force n4      Remove a node that is not down
   swarmctl node rm ssh://pi@home   Drain its node, and delete swarm and all volumes there")]
 pub(crate) struct Rm {
     /// Node ID, hostname or unique ID prefix, or a machine as ssh://[USER@]HOST[:PORT]
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
-    /// Remove nodes that are not down, and let their tasks start on empty volumes
+    /// Remove nodes that are not down; tasks keep waiting for their data
     #[arg(short, long)]
     force: bool,
     /// Do not prompt before the volumes of a machine are deleted

@@ -52,7 +52,7 @@ pub(crate) struct DeployApplication {
     /// Save volumes of any size before a new image or a migration, or none [default: up to 2 GiB on each node]
     #[arg(long, value_enum, value_name = "WHICH")]
     save_data: Option<SaveData>,
-    /// Do not ask if the deployment has a risk
+    /// Do not ask before private files are sent
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -66,7 +66,7 @@ impl DeployApplication {
         let ending =
             if self.plan.plan { Ending::Plan(&self.plan) } else { Ending::Result(&self.waiting) };
         let deployment = Deployment {
-            question: if self.yes { Question::Never } else { Question::AboutRisks },
+            question: if self.yes { Question::Never } else { Question::AboutFiles },
             saving: self.save_data.unwrap_or(SaveData::Usual),
             objections: self.objections,
             ending,

@@ -12,7 +12,7 @@ use ctl_local::volume::paths::{risks_of_local_copy, written_paths};
 use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages};
 use types::access::ClientRole;
 use types::node::NodeState;
-use types::risk::Risk;
+use types::risk::{Risk, RiskKind, RiskKinds};
 use types::stack::Rules;
 use types::stack::home::Survey;
 use types::{ChangePlan, ServiceSpec, StackSpec};
@@ -22,7 +22,7 @@ use super::draft::{Draft, Plan};
 use super::files::Files;
 use super::notes::Notes;
 use super::predecessors::Predecessors;
-use super::question::{Question, confirm};
+use super::question::confirm_risks;
 use super::request::{DeployFlags, plan_or_problems, set_spec};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer, specs};
@@ -52,7 +52,7 @@ pub(super) struct Checkout {
 }
 
 impl FileSource<'_> {
-    pub(super) async fn read(self, goal: Goal, question: Question) -> Result<Draft, Error> {
+    pub(super) async fn read(self, goal: Goal) -> Result<Draft, Error> {
         let Self { host, flags, choice, .. } = self;
         let files = flags.files(choice)?;
         let is_named_by_directory = files.is_named_by_directory();
@@ -69,8 +69,10 @@ impl FileSource<'_> {
         let mut survey = Survey::default();
         if host.role()? == Some(ClientRole::Deployer) {
             flags.rename_for_deployer(&mut project);
-        } else if rules == Rules::Compose {
+        } else {
             predecessors = Predecessors::find(host, &connection, &project, &deployed).await?;
+        }
+        if host.role()? != Some(ClientRole::Deployer) && rules == Rules::Compose {
             survey = survey::of_new_paths(&connection, &project.stack(), &deployed).await?;
             survey.docker_nodes.extend(&predecessors.docker_nodes);
         }
@@ -93,9 +95,11 @@ impl FileSource<'_> {
             checkout.warn_of_leftovers();
         }
         // This precedes the builds, which would take the names of the other application's images.
-        let is_doubtful = mistake.is_some() || checkout.predecessors.needs_consent();
-        if is_doubtful && goal == Goal::Deploy && question == Question::AboutRisks {
-            confirm().await?;
+        if goal == Goal::Deploy {
+            let kinds = mistake.map(|_| RiskKind::OtherProject).into_iter();
+            let kinds = RiskKinds(kinds.chain(checkout.predecessors.kind()).collect());
+            confirm_risks(&connection, &kinds).await?;
+            connection.check_release().await?;
         }
 
         let Checkout { project, spec, notes, unbuilt, .. } = &mut checkout;

@@ -31,7 +31,7 @@ pub(crate) struct Deploy {
     deploy: DeployFlags,
     #[command(flatten)]
     wait: WaitFlags,
-    /// Do not ask about the risks of sending files
+    /// Do not ask before private files are sent
     #[arg(short, long)]
     yes: bool,
 }

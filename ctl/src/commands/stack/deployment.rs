@@ -11,8 +11,6 @@
 //!    risk or unsaved data has arisen since step 2.
 //! 7. Wait for the verdict of the managers.
 
-use std::io::IsTerminal as _;
-
 use ctl_client::error::Error;
 use ctl_client::objections::StopAnyway;
 use ctl_client::output;
@@ -21,12 +19,12 @@ use ctl_local::build::deployment::Goal;
 use proto::control::{AcceptedRisks, DeployStackRequest};
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
-use types::risk::{Risk, RiskKind};
+use types::risk::RiskKinds;
 
 use super::draft::{Draft, Plan, Source};
 use super::ending::{Achieved, Waiting, print_result};
 use super::progress::WaitFlags;
-use super::question::{Question, confirm};
+use super::question::{Question, confirm_files, confirm_risks};
 use super::saving::{self, SaveData};
 use super::{plan, report};
 use crate::commands::service::Operation;
@@ -71,7 +69,7 @@ impl Deployment<'_> {
             Ending::Plan(_) => Goal::Plan,
             Ending::Result(_) | Ending::Docker(_) => Goal::Deploy,
         };
-        Draft::read(source, goal, self.question).await
+        Draft::read(source, goal).await
     }
 
     /// Prints the warnings and risks, and fails unless the user accepts the risks.
@@ -79,21 +77,11 @@ impl Deployment<'_> {
         let file_risks = plan.transfer.risks();
         output::warnings(&plan.changes.warnings_and_risks());
         output::warnings(&file_risks);
-        // A first deployment can only harm data that exists already, such as that of another stack.
-        let can_harm = |risk: &Risk| {
-            !draft.is_first() || !matches!(risk.kind, RiskKind::UnkeptData | RiskKind::SplitVolume)
-        };
-        if (self.asks_about_plan(draft) && plan.changes.risks.iter().any(can_harm))
-            || (self.question != Question::Never && !file_risks.is_empty())
-        {
-            confirm().await?;
+        confirm_risks(&draft.connection, &RiskKinds::unaccepted(&plan.changes.risks)).await?;
+        if self.question == Question::AboutFiles && !file_risks.is_empty() {
+            confirm_files().await?;
         }
         Ok(())
-    }
-
-    fn asks_about_plan(&self, draft: &Draft) -> bool {
-        self.question == Question::AboutRisks
-            && (!draft.is_first() || std::io::stdin().is_terminal())
     }
 
     /// Prints and returns the changes. Even if no object changes, the managers may have to store
@@ -102,7 +90,7 @@ impl Deployment<'_> {
         let planned = &plan.changes;
         let accepted = AcceptedRisks { risks: planned.risks.iter().map(Into::into).collect() };
         let request = DeployStackRequest {
-            accepted_risks: self.asks_about_plan(draft).then_some(accepted),
+            accepted_risks: Some(accepted),
             stops_for_saving: self.saving != SaveData::None && planned.saving.is_none(),
             kept_images: kept_images(planned),
             ..draft.request.clone()

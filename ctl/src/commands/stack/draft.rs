@@ -9,7 +9,6 @@ use proto::control::{DeployStackRequest, ObjectProblem};
 use types::{ChangePlan, StackSpec};
 
 use super::checkout::{Checkout, FileSource};
-use super::question::Question;
 use super::request::plan_or_problems;
 use super::transfer::Transfer;
 
@@ -41,13 +40,9 @@ pub(super) struct Plan {
 }
 
 impl Draft {
-    pub(super) async fn read(
-        source: Source<'_>,
-        goal: Goal,
-        question: Question,
-    ) -> Result<Self, Error> {
+    pub(super) async fn read(source: Source<'_>, goal: Goal) -> Result<Self, Error> {
         match source {
-            Source::Files(files) => Box::pin(files.read(goal, question)).await,
+            Source::Files(files) => Box::pin(files.read(goal)).await,
             Source::NewImages(connection, StoredStack { name, credentials }) => {
                 let request = DeployStackRequest {
                     spec: Some((&StackSpec { name: name.clone(), ..StackSpec::default() }).into()),
@@ -83,10 +78,6 @@ impl Draft {
         };
         let result = Error::Advice(format!("Stack {} was not updated.", self.stack));
         Err(Error::Several(response.problems.iter().map(to_error).chain([result]).collect()))
-    }
-
-    pub(super) fn is_first(&self) -> bool {
-        self.checkout.as_ref().is_some_and(|checkout| checkout.deployed.is_empty())
     }
 
     /// The services that stay in the stack, although its files lack them.

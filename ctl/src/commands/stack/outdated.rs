@@ -91,7 +91,7 @@ impl Outdated {
         }
         let plan = PlanFlags { plan: self.plan, format: self.format, show_values: false };
         let deployment = Deployment {
-            question: if self.yes { Question::Never } else { Question::AboutRisks },
+            question: if self.yes { Question::Never } else { Question::AboutFiles },
             saving: self.save_data.unwrap_or(SaveData::Usual),
             objections: self.objections,
             ending: if self.plan { Ending::Plan(&plan) } else { Ending::Result(&self.waiting) },

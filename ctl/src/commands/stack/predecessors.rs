@@ -4,7 +4,6 @@
 mod docker;
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use compose::Project;
@@ -38,8 +37,6 @@ pub(super) struct Predecessors {
     pub(super) risks: Vec<Risk>,
     /// The nodes on which dockerd has the project.
     pub(super) docker_nodes: Vec<NodeId>,
-    /// Whether a warning has named commands for dockerd's copy of the project.
-    has_commands: bool,
     endangers_data: bool,
     /// The volumes whose files are dockerd's data on this machine, and so may well be large.
     pub(super) sent: BTreeSet<String>,
@@ -62,11 +59,11 @@ impl Predecessors {
         let mut ports = Vec::from_iter(spec.services.iter().flat_map(fixed_ports));
         ports.retain(|port| !known.contains(&(port.protocol, port.published_port)));
         let mut found = Self::default();
-        if !deployed.is_empty() && ports.is_empty() {
+        let mounts = Mounts::of(project, &spec);
+        let question = &mounts.request(&project.directory, deployed);
+        if question.is_none() && ports.is_empty() {
             return Ok(found);
         }
-        let mounts = Mounts::of(project, &spec);
-        let question = &deployed.is_empty().then(|| mounts.request());
         let nodes = node::nodes(connection).await?;
         let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
         let requests = ready.map(|node| async move {
@@ -120,15 +117,14 @@ impl Predecessors {
             background::blocking(move || mounts.handover(&machine, &answer, &elsewhere)).await;
         handover.lines.iter().for_each(output::note);
         self.docker_nodes.push(node.id);
-        self.has_commands |= !handover.lines.is_empty();
         self.endangers_data |= handover.endangers_data;
         self.sent.extend(handover.sent);
         Ok(())
     }
 
-    /// Whether the user has to agree that the stack starts before the printed commands have run.
-    pub(super) fn needs_consent(&self) -> bool {
-        self.endangers_data || (self.has_commands && std::io::stdin().is_terminal())
+    /// The risk if the stack starts before the printed commands have run.
+    pub(super) fn kind(&self) -> Option<RiskKind> {
+        self.endangers_data.then_some(RiskKind::LeftData)
     }
 }
 
@@ -189,6 +185,7 @@ fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Ris
         service: String::new(),
         subject: stack.to_owned(),
         nodes: vec![hostname.to_owned()],
+        is_accepted: false,
         problem: format!(
             "node {hostname} has containers of the Compose project {stack}: {}; {effect}",
             names.join(", ")

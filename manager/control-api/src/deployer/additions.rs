@@ -140,6 +140,7 @@ pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
     (limits == [0, 0]).then(|| Risk {
         kind: RiskKind::AddedLimit,
  nodes: vec![],
+ is_accepted: false,
         service: name.clone(),
         subject: "memory".to_owned(),
         problem: format!(

@@ -20,18 +20,6 @@ impl ControlApi {
         Volumes::new(&state).lost_on(node_id).cloned().collect()
     }
 
-    /// The volumes of services that the forced removal of a present or removed node gives up.
-    #[must_use]
-    pub fn volumes_abandoned_with(&self, key: &str) -> Vec<String> {
-        let state = self.state();
-        if let Ok(node) = key::node(&state, key, self.membership.self_id()) {
-            return Vec::from_iter(Volumes::new(&state).needed_on(node));
-        }
-        // The removal itself refuses a key that selects no node, or several.
-        let removed = state.cluster().and_then(|cluster| removed_node(cluster, key).ok()?);
-        removed.map_or_else(Vec::new, |id| self.abandonable_on(id))
-    }
-
     /// The volumes that services have used on a node, and for which no task waits after its removal.
     #[must_use]
     pub fn volumes_forgotten_with(&self, key: &str) -> Vec<String> {
@@ -82,16 +70,6 @@ impl ControlApi {
         .await
     }
 
-    /// Abandons all volumes of a removed node, and returns its ID.
-    pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
-        self.propose_with_retries(|| {
-            let cluster = self.stored_cluster()?;
-            let id = removed_node(&cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
-            Ok((self.abandonment(&cluster, id, &self.abandonable_on(id)), id))
-        })
-        .await
-    }
-
     /// The transaction that abandons volumes of a removed node.
     fn abandonment(&self, stored: &Cluster, node: NodeId, names: &[String]) -> Vec<Action> {
         let mut cluster = stored.clone();
@@ -121,7 +99,7 @@ impl ControlApi {
 }
 
 /// Leads the slots of abandoned volumes to the copies that their machine has brought back.
-pub(super) fn inheritance(state: &State, node: NodeId, names: &[String]) -> Option<Action> {
+fn inheritance(state: &State, node: NodeId, names: &[String]) -> Option<Action> {
     Volumes::new(state).heir_of(node, names).map(|heir| Action::Update(heir.into()))
 }
 
@@ -151,8 +129,7 @@ pub(super) fn record_lost_volumes(
     if cluster.lost_volumes.len() > LOST_VOLUMES_MAX {
         return Err(Error::Precondition(format!(
             "tasks would wait for more than {LOST_VOLUMES_MAX} volumes of removed nodes: give up \
-             those of node {} with --force, or those of another one with `swarmctl node abandon`",
-            node.id
+             some of them with `swarmctl node abandon`"
         )));
     }
     Ok(())

@@ -12,8 +12,9 @@ use types::node::{Availability, NodeState};
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 use types::volume_move::{MovePhase, VolumeMove};
-use types::{Node, Service, ServiceId};
+use types::{Node, NodeRole, Service, ServiceId};
 
+use super::consent;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
@@ -23,9 +24,11 @@ impl ControlApi {
         services: &BTreeSet<ServiceId>,
         ending: Ending<'_>,
     ) -> Vec<Risk> {
-        self.with_inputs(&BTreeSet::new(), |inputs| {
+        let mut risks = self.with_inputs(&BTreeSet::new(), |inputs| {
             risks::of_ending(&Table::new(state, inputs), services, ending)
-        })
+        });
+        self.accepted.accept(&mut risks);
+        risks
     }
 
     /// The files that the removal of a service would delete.
@@ -98,6 +101,10 @@ impl ControlApi {
             .filter(|service| drains || (admits(service, old) && !admits(service, &new)));
         let ending = evicted.map(|service| service.id).collect();
         let mut risks = self.risks_of_ending(state, &ending, Ending::Eviction(&new));
+        if old.spec.role == NodeRole::Worker && new.role == NodeRole::Manager {
+            let stranded = ending.iter().filter_map(|id| state.service(*id));
+            risks.extend(stranded.filter_map(|service| without_worker(state, service, &new)));
+        }
         let admitted = state.services().filter(|service| {
             risks::has_data(service) && !admits(service, old) && admits(service, changed)
         });
@@ -109,6 +116,8 @@ impl ControlApi {
                 &[Action::Update(changed.clone().into())],
             )?);
         }
+        self.accepted.accept(&mut risks);
+        consent::of_label(Some(&old.spec.labels), &new.spec.labels).accept(&mut risks);
         Ok(risks)
     }
 }
@@ -122,22 +131,42 @@ fn is_restored(risk: &Risk, moving: &VolumeMove) -> bool {
 /// A restore takes the volumes of a service to a node on which it cannot start yet.
 fn stays_behind(state: &State, service: &Service, path: String, moving: &VolumeMove) -> Risk {
     let [source, target] = [moving.from, moving.to].map(|id| volumes::hostname(state, id));
-    let name = service.spec.name.clone();
+    let name = &service.spec.name;
     let stack = service.spec.labels.get(STACK_LABEL).map_or("STACK", String::as_str);
-    Risk {
-        kind: RiskKind::LeftData,
-        problem: format!(
-            "service {name} will not start on node {target} yet, because the restore leaves {path} \
-             on node {source}"
-        ),
-        remedy: format!(
-            "give node {target} its paths and devices, and run `swarmctl stack move {stack} --to \
-             {target}`"
-        ),
-        service: name,
-        subject: path,
-        nodes: vec![],
+    let problem = format!(
+        "service {name} will not start on node {target} yet, because the restore leaves {path} on \
+         node {source}"
+    );
+    let command = if service.spec.task.rules().is_managed_by_deploy() {
+        format!("stack move {stack} --to {target}")
+    } else {
+        format!("service update --accept left-data --constraint-add node.hostname=={target} {name}")
+    };
+    let remedy = format!("give node {target} its paths and devices, and run `swarmctl {command}`");
+    Risk::new(RiskKind::LeftData, name, &path, problem, &remedy)
+}
+
+/// A deployer's task keeps running on a promoted node, but its successor could start nowhere.
+fn without_worker(state: &State, service: &Service, promoted: &Node) -> Option<Risk> {
+    let model = volumes::Volumes::new(state);
+    let has_data_there = model.data_of(service).iter().any(|(_, node)| *node == promoted.id);
+    let has_other_worker = state.nodes().any(|node| {
+        node.id != promoted.id && node.spec.role == NodeRole::Worker && admits(service, node)
+    });
+    if !state.is_kept_off_managers(service) || (has_other_worker && !has_data_there) {
+        return None;
     }
+    let name = &service.spec.name;
+    let hostname = promoted.hostname();
+    let problem = format!(
+        "service {name} could not start again, because it needs node {hostname}, and its deployer \
+         may not use managers"
+    );
+    let client = state.deployers_of(service).next().map_or("CLIENT", |client| &client.name);
+    let remedy = format!(
+        "run `swarmctl client update --allow managers {client}`, and deploy its stack again"
+    );
+    Some(Risk::new(RiskKind::NoNode, name, &hostname, problem, &remedy))
 }
 
 /// The services with a task on a node, or with data in one of its paths.

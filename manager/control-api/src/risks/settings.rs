@@ -50,7 +50,9 @@ pub(super) fn ineffective_labels(old: Option<&Service>, new: &Service) -> Vec<Ri
     let name = &new.spec.name;
     let to_risk = |key: &str, remedy: &str| {
         let problem = format!("label {key:?} of service {name} has no effect");
-        risk(RiskKind::UnknownLabel, new, key, problem, remedy)
+        // Another program may read it.
+        let is_accepted = labels::misspelled_setting(key).is_none();
+        Risk { is_accepted, ..risk(RiskKind::UnknownLabel, new, key, problem, remedy) }
     };
     let added = &label_keys(&new.spec) - &known;
     let unknown =

@@ -1,5 +1,6 @@
 //! Tests of risks, through the requests of users. [`spec`] reads the short texts for services.
 
+mod consent;
 mod copies;
 mod declared;
 mod endings;
@@ -31,9 +32,16 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
             "rollback-first" => spec.rollback_config.order = StartFirst,
             "steps" => _ = spec.labels.insert("swarm.update-steps".into(), "10%".into()),
             "label" => _ = spec.labels.insert("team".into(), "a".into()),
+            _ if word.starts_with("swarm.") => {
+                let (key, value) = word.split_once('=').unwrap();
+                spec.labels.insert(key.into(), value.into());
+            }
+            "spread" => task.placement.max_replicas = 1,
             "force" => task.force_update += 1,
             "postgres" => task.container.image = "postgres:17".into(),
-            "pg17" | "pg18" | "parent" | "opt" => task.container.image = format!("{word}:1").into(),
+            "pg17" | "pg18" | "major15" | "major16" | "parent" | "opt" => {
+                task.container.image = format!("{word}:1").into()
+            }
             "-D" => task.container.args = vec!["postgres".into(), "-D".into(), "/d/new".into()],
             "tuned" => task.container.args = vec!["postgres".into(), "-N9".into()],
             "script" => task.container.args = shell("exec postgres -D /d/new"),
@@ -94,6 +102,12 @@ async fn swarm() -> Fixture {
         image("pg17:1", None, Some("/d/17")),
         image("pg18:1", None, Some("/d/18")),
     ];
+    for major in [15, 16] {
+        let mut postgres = image(&format!("major{major}:1"), None, Some("/d"));
+        postgres.data_variables.push(format!("PG_MAJOR={major}"));
+        description.images.push(postgres);
+    }
+    description.pruned_volumes = vec!["pruned".into()];
     description.volumes = vec![
         NodeVolume { name: "busy".into(), has_local_writer: true, ..NodeVolume::default() },
         NodeVolume { name: "ram".into(), is_shared: true, is_tmpfs: true, ..NodeVolume::default() },
@@ -151,29 +165,34 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("ram:/d memory", "", false),
         ("nfs:/d own", "UnkeptData nfs", true),
         ("d:/d 2", "SecondWriter d", true),
-        ("d:/d many 2", "SplitVolume d", false),
+        ("d:/d many 2", "", false),
+        ("d:/var/lib/d 2 spread", "SplitVolume d", false),
         ("d:/d many 2 n1", "", false),
         ("d{{.Task.Slot}}:/d 2", "", false),
         ("busy:/d", "SecondWriter busy", true),
         ("busy:/d n2", "LeftData busy", false),
-        (":/d", "UnkeptData /d", true),
+        (":/d", "", false),
+        (":/d start-first", "UnkeptData /d", true),
+        (":/d start-first swarm.disposable=/d", "", false),
+        (":/tmp start-first", "", false),
         ("d{{.Task.ID}}:/d", "UnkeptData /d", true),
         (":/d postgres 2", "", false),
-        ("postgres", "UnkeptData /pg/data", true),
-        ("postgres d:/pg global", "UnkeptData /pg/data", true),
+        ("postgres", "", false),
+        ("postgres start-first", "UnkeptData /pg/data", true),
+        ("postgres d:/pg many global start-first", "UnkeptData /pg/data", true),
         ("postgres d:/pg/data", "", false),
-        ("postgres PGDATA=/pg/data global", "UnkeptData /pg/data", true),
-        ("pg17 :/d 2", "UnkeptData /d", true),
+        ("postgres PGDATA=/pg/data global start-first", "UnkeptData /pg/data", true),
+        ("pg17 :/d 2", "SplitVolume /d", false),
         ("pg17 nfs:/d start-first", "SecondWriter nfs", true),
-        ("pg17 nfs:/d nfs:/e 2", "SecondWriter nfs", false),
+        ("pg17 nfs:/d nfs:/e 2", "SecondWriter nfs", true),
         ("d:/d PGDATA=/18", "UnkeptData /18", true),
         ("d:/e pg17", "UnkeptData /d/17", true),
         ("d:/e pg17 worker", "", false),
         ("d:/e pg17 PGDATA=/e GDAL_DATA=/usr/gdal", "", false),
         ("postgres :/pg/data tmpfs", "", false),
-        ("/srv:/d", "UnkeptData /srv", true),
+        ("/srv:/d", "", false),
         ("/srv:/d n1", "", false),
-        ("/srv:/d n1 start-first", "SecondWriter /srv", false),
+        ("/srv:/d n1 start-first", "SecondWriter /srv", true),
         ("/srv:/d global", "", false),
         ("/srv:/d ro /x/docker.sock:/s /etc/localtime:/t", "", false),
     ] {
@@ -205,7 +224,7 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d 2", "d:/d 3", "SecondWriter d"),
         ("d{{.Task.Slot}}:/d pg17", "d{{.Task.Slot}}:/d pg17 2", "SplitVolume /d"),
         ("d{{.Task.Slot}}:/d pg17 2", "d{{.Task.Slot}}:/d pg17 3", ""),
-        (":/d pg17", ":/d pg17 2", "UnkeptData /d"),
+        (":/d pg17", ":/d pg17 2", "SplitVolume /d"),
         (":/d", ":/d 2", ""),
         ("s.own.{{.Task.Slot}}:/d pg17", "s.own.{{.Task.Slot}}:/d pg17 2", "SplitVolume /d"),
         (
@@ -240,7 +259,7 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("d:/d pg17", "d:/d ro pg17", "LeftData d"),
         ("/srv:/d", "/srv:/d n1", ""),
         ("/srv:/d", "/srv:/d label", ""),
-        ("/srv:/d", "/srv:/d force", "UnkeptData /srv"),
+        ("/srv:/d", "/srv:/d force", ""),
         ("/srv:/d global n1", "/srv:/d global n2", "LeftData /srv"),
         ("d:/d global n1", "d:/d global n2", "LeftData d"),
         ("nfs:/d global n1", "nfs:/d global n2", ""),
@@ -249,9 +268,9 @@ async fn update_only_has_the_risks_that_it_adds_or_sets_off() {
         ("/srv:/d n1", "/srv:/d n2", "LeftData /srv"),
         ("d{{.Task.Name}}:/d", "d:/d", "UnkeptData /d"),
         (":/d", ":/d label", ""),
-        (":/d", ":/d 0", "UnkeptData /d"),
-        (":/d", "d:/d", "UnkeptData /d"),
-        ("d:/pg", "d:/pg postgres", "UnkeptData /pg/data"),
+        (":/d", ":/d 0", ""),
+        (":/d start-first", ":/d start-first 0", "UnkeptData /d"),
+        (":/d start-first", "d:/d", "UnkeptData /d"),
     ] {
         let fixture = swarm().await;
         let stored = fixture.api.create_service(spec("db", old)).await.unwrap().service;
@@ -431,15 +450,16 @@ async fn fixed_name_leaves_the_volumes_of_other_slots() {
 }
 
 #[tokio::test]
-async fn recovered_managers_warn_of_a_new_volume_while_a_node_is_silent() {
+async fn recovered_managers_create_no_volume_while_a_node_is_silent() {
     let fixture = swarm().await;
     fixture.set_node_state("n2", types::node::NodeState::Down).await;
     let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
     cluster.access.recovered_at = types::Timestamp::now();
     fixture.commit(Action::Update(cluster.into())).await;
-    for (words, expected) in [("d:/d", "LeftData d"), ("d:/d n1", ""), ("old:/d", "")] {
+    for (words, expected) in [("d:/d", true), ("old:/d", false)] {
         let plan = fixture.api.plan_creation(spec("db", words), ImageOptions::default()).await;
-        assert_eq!(summary(&plan.unwrap().risks), expected, "{words}");
+        let reason = &plan.unwrap().tasks[0].reason;
+        assert_eq!(reason.contains("node n2 to report"), expected, "{words}: {reason}");
     }
 }
 
@@ -491,19 +511,19 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
 #[tokio::test]
 async fn risk_that_arises_after_the_plan_refuses_the_deployment() {
     let fixture = swarm().await;
-    let api = &fixture.api;
+    let api = &fixture.api.clone().accepting(types::risk::RiskKinds::default());
     api.deploy_stack(stack(&[("s_db", "d:/d")])).await.unwrap();
     start(&fixture, "s_db").await;
     let request = || stack(&[("s_db", "e:/d")]);
     let reviewed = async || {
         let plan = api.deploy_stack(DeployStack { dry_run: true, ..request() }).await.unwrap();
-        DeployStack { accepted_risks: Some(plan.risks), ..request() }
+        DeployStack { accepted_risks: plan.risks, ..request() }
     };
     let outdated = reviewed().await;
     api.create_service(spec("writer", "e:/d")).await.unwrap();
     let version = fixture.store.state().version();
     let refusal = api.deploy_stack(outdated).await.unwrap_err().to_string();
-    assert!(refusal.contains("has arisen") && refusal.contains("volume e"), "{refusal}");
+    assert!(refusal.contains("at the same time") && refusal.contains("volume e"), "{refusal}");
     assert_eq!(fixture.store.state().version(), version);
     api.deploy_stack(reviewed().await).await.unwrap();
 }

@@ -46,6 +46,7 @@ impl ControlApi {
             background::blocking(move || forecast(&state, &keys, now)).await?;
         expected.risks = self.risks_of_ending(&self.state(), &service_ids, Ending::Plain);
         if !dry_run {
+            crate::risks::consent::check(&expected.risks)?;
             for id in service_ids {
                 self.request_moves(id).await?;
             }

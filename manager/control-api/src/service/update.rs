@@ -67,7 +67,7 @@ impl ControlApi {
         }
         crate::image::forget_unused_logins(&self.store.state(), &mut changed);
         let actions = self.update_actions(changed);
-        let risks = self.risks_of_actions(&actions)?;
+        let risks = self.accepted_risks(&actions)?;
         self.propose(actions).await?;
         Ok(ServiceChanged::new(self.stored_service(update.id)?, warnings, risks))
     }
@@ -124,11 +124,9 @@ impl ControlApi {
             self.resolve_image(&mut spec, Some(stored), &update.image).await?
         };
         // Scaling must not replace tasks, even if more is known about their image by now.
-        let volume_warning = if spec.task.is_same_work(&stored.spec.task) {
-            None
-        } else {
-            self.name_volumes(&mut spec, Some(&stored.spec))
-        };
+        let volume_warning = self.keep_volumes(&mut spec, Some(&stored.spec), |spec| {
+            self.replaces_tasks(&state, stored, spec)
+        });
         let requested_mode = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec, Service::with_spec)?;
         let mut warnings = validate::warnings(&changed.spec);
@@ -149,6 +147,17 @@ impl ControlApi {
         }
         warnings.extend(crate::route::check::plaintext_warning(&state, &changed.spec));
         Ok((changed, warnings))
+    }
+
+    /// Whether a spec that can refer to other objects by name gives a service other work.
+    pub(crate) fn replaces_tasks(
+        &self,
+        state: &State,
+        stored: &Service,
+        spec: &ServiceSpec,
+    ) -> bool {
+        let changed = self.with_new_spec(state, stored, spec.clone(), Service::with_spec);
+        !changed.is_ok_and(|changed| changed.spec.task.is_same_work(&stored.spec.task))
     }
 
     fn rolled_back_service(

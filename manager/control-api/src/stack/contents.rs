@@ -117,6 +117,7 @@ fn undone(id: ContentId, name: &str, service: String) -> Risk {
     Risk {
         kind: RiskKind::Undone,
         nodes: vec![],
+        is_accepted: false,
         problem: format!("the files undo a change by hand of service {service} ({subject})"),
         remedy: "to keep it, put it into the files".to_owned(),
         service,

@@ -127,10 +127,15 @@ fn deploy_service(
     let task = Arc::make_mut(&mut spec.task);
     input.image.apply(task, stored.as_ref().map(|stored| &stored.spec));
     draft.select_versions(&mut task.container);
-    let warning = draft.api.name_volumes(&mut spec, stored.as_ref().map(|stored| &stored.spec));
+    // `force_update` counts restarts. The compose files lack it, so the stored count is kept.
+    task.force_update = stored.as_ref().map_or(task.force_update, |old| old.spec.task.force_update);
+    let old = stored.as_ref().map(|stored| &stored.spec);
+    let warning = draft.api.keep_volumes(&mut spec, old, |spec| {
+        let mut of_docker = stored.iter().filter(|_| !spec.task.rules().sends_paths());
+        of_docker.all(|stored| draft.api.replaces_tasks(&draft.state, stored, spec))
+    });
     draft.changes.warnings.extend(warning.filter(|_| !inputs.may_lack_images));
     super::unnamed::schedule_backups(&mut spec);
-    let old = stored.as_ref().map(|stored| &stored.spec);
     let known = old.map(validate::warnings).unwrap_or_default();
     let added = validate::warnings(&spec).into_iter().filter(|warning| !known.contains(warning));
     draft.changes.warnings.extend(added);
@@ -147,7 +152,6 @@ fn deploy_service(
     draft.check_ownership(&stored.spec.labels)?;
     keep_schedule(&stored.spec, &mut spec);
     let present = if needs_restart { stored.restarted() } else { Service::clone(&stored) };
-    // `force_update` counts restarts. The compose files lack it, so the stored count is kept.
     Arc::make_mut(&mut spec.task).force_update = present.spec.task.force_update;
     let mut changed =
         draft.api.with_new_spec(&draft.state, &present, spec, Service::with_deployed_spec)?;

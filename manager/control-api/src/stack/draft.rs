@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::{DataReturn, Phase};
-use types::risk::Risk;
+use types::risk::{Risk, RiskKind};
 use types::secret::ContentId;
 use types::stack::builds::BuildRecord;
 use types::stack::saving::SavePlan;
@@ -92,8 +92,8 @@ pub(super) struct Draft<'a> {
     pub(super) now: Timestamp,
     /// The name of the stack.
     pub(super) stack: String,
-    /// If present, the only risks that the changes may have.
-    pub(super) accepted_risks: Option<Vec<Risk>>,
+    /// The risks that the user has accepted in an answer to a question.
+    pub(super) accepted_risks: Vec<Risk>,
     /// The notes for the stack's record.
     pub(super) notes: FileNotes,
     /// The builds that the request has recorded.
@@ -142,7 +142,7 @@ impl<'a> Draft<'a> {
             data_return: None,
             keeps_rollback_data: true,
             stage: Stage::Planned,
-            accepted_risks: None,
+            accepted_risks: vec![],
             new_builds: vec![],
             notes: stored.map(|stored| stored.notes.clone()).unwrap_or_default(),
             before,
@@ -154,17 +154,25 @@ impl<'a> Draft<'a> {
         self.before.stack_by_name(&self.stack)
     }
 
-    /// The risks of the changes so far.
-    pub(super) fn risks(&self) -> Vec<Risk> {
+    /// Completes the risks of the changes, and marks those that the user has accepted.
+    pub(super) fn add_risks(&mut self) {
         let listed: BTreeSet<_> = self.changes.objects.iter().map(|(id, _)| *id).collect();
         let ids = stack_services(&self.state, &self.stack).map(|service| service.id);
-        self.api.risks_of_write(Write {
+        let write = Write {
             before: &self.before,
             after: &self.state,
             services: &changed_services(&self.actions),
             is_from_files: !matches!(self.stage, Stage::Restored),
             leftovers: &ids.filter(|id| !listed.contains(&ObjectId::Service(*id))).collect(),
-        })
+        };
+        self.api.note_consent(write, &mut self.changes.risks);
+        self.changes.risks.extend(self.api.risks_of_write(write));
+        for risk in &mut self.changes.risks {
+            // A client returns a kind that it does not know as `Other`.
+            let unknown = Risk { kind: RiskKind::Other, ..risk.clone() };
+            let mut seen = self.accepted_risks.iter();
+            risk.is_accepted |= seen.any(|seen| seen.is_same(risk) || seen.is_same(&unknown));
+        }
     }
 
     /// Whether the cluster has no object of the stack.

@@ -163,6 +163,7 @@ pub(super) fn describe(draft: &mut Draft<'_>, wishes: &Wishes<'_>, sites: &Sites
         let line = format!("Placing {} on node {}{because}", draft.stack, hostname(&state, *node));
         draft.changes.placement.push(line);
     }
+    let reason = sites.home.as_ref().map(|(_, reason)| reason);
     let mut seen = BTreeSet::new();
     for (id, paths) in &wishes.new_paths {
         let Some(service) = state.service(*id) else { continue };
@@ -171,7 +172,7 @@ pub(super) fn describe(draft: &mut Draft<'_>, wishes: &Wishes<'_>, sites: &Sites
             let is_shared = sites.neighbors.iter().any(
                 |neighbor| matches!(&neighbor.shared, Shared::Path { path, .. } if *path == used.path),
             );
-            let check = PathCheck { state: &state, wishes, service, used, is_shared };
+            let check = PathCheck { state: &state, wishes, service, used, is_shared, reason };
             if let Some(node) = node {
                 check.run(draft, node);
             }
@@ -242,6 +243,8 @@ struct PathCheck<'a> {
     used: &'a NodePath,
     /// Whether another stack shows on which node the path is.
     is_shared: bool,
+    /// Why a new stack gets its node.
+    reason: Option<&'a Reason<'a>>,
 }
 
 impl PathCheck<'_> {
@@ -268,7 +271,10 @@ impl PathCheck<'_> {
         let Some(found) = survey.answers.get(&node) else { return };
         if holders.contains(&node) {
             let rivals = self.candidates(&holders);
-            let is_open = rivals.len() > 1 && !self.is_shared && used.access != Access::Device;
+            // The node of a stack that runs, or whose data exists, is no choice.
+            let is_placed = !*is_first || matches!(self.reason, Some(Reason::Data));
+            let is_open =
+                rivals.len() > 1 && !is_placed && !self.is_shared && used.access != Access::Device;
             if is_open && survey.has_copies(path) {
                 let problem = format!(
                     "{} each have their own {path}, and service {service} uses that of {name}",
@@ -310,13 +316,6 @@ impl PathCheck<'_> {
     }
 
     fn risk(&self, kind: RiskKind, problem: String, remedy: &str) -> Risk {
-        Risk {
-            kind,
-            service: self.service.spec.name.clone(),
-            subject: self.used.path.clone(),
-            nodes: vec![],
-            problem,
-            remedy: remedy.to_owned(),
-        }
+        Risk::new(kind, &self.service.spec.name, &self.used.path, problem, remedy)
     }
 }

@@ -106,6 +106,7 @@ pub(super) fn compose_services<'s>(state: &'s State, stack: &str) -> Vec<&'s Ser
 fn is_tied_unawares(spec: &ServiceSpec) -> bool {
     spec.mode.replicas().is_some_and(|count| count > 1)
         && runs_on_one_node(spec)
+        && !allows_many_writers(&spec.labels)
         && !named_volumes(&spec.task).any(|mount| {
             mount.volume.driver_config.is_local() && allows_many_writers(&mount.volume.labels)
         })

@@ -9,15 +9,14 @@ use types::{Node, Service};
 use super::past::used_by;
 use super::{Data, left_on_node};
 use crate::row::Row;
-use crate::{Table, Tables, abbreviated, admits, task_count};
+use crate::{Table, Tables, admits, task_count};
 
 /// The risks of a row whose slots are about to select their copies.
 pub(super) fn of_selection(after: &Table<'_>, row: &Row<'_>) -> Vec<Risk> {
     if task_count(row.service) == 0 || !row.is_local_volume() {
         return vec![];
     }
-    let found =
-        [other_count(after, row), unreported(after, row), excluded(after, row, row.service)];
+    let found = [other_count(after, row), excluded(after, row, row.service)];
     found.into_iter().flatten().chain(passed_over(after, row)).collect()
 }
 
@@ -85,23 +84,6 @@ fn passed_over(after: &Table<'_>, row: &Row<'_>) -> Vec<Risk> {
     risks.collect()
 }
 
-/// Recovered managers take a volume for new, although a node that they have not heard from may have it.
-fn unreported(table: &Table<'_>, row: &Row<'_>) -> Option<Risk> {
-    let silent = table.volumes.silent_since_recovery().filter(|node| admits(row.service, node));
-    let hostnames: Vec<_> = silent.map(|node| node.hostname()).collect();
-    if hostnames.is_empty() || row.service.spec.mode.is_global() || !row.past().is_empty() {
-        return None;
-    }
-    let problem = format!(
-        "service {} can start with an empty {row}, because the recovered managers may not know all \
-         volumes of {}",
-        row.name(),
-        abbreviated(&hostnames)
-    );
-    let remedy = "first start the nodes that are down, or remove those that are gone";
-    Some(row.risk(LeftData, problem, remedy))
-}
-
 /// The constraints of `new` exclude the node with the volume of a row, so that its task waits.
 fn excluded(table: &Table<'_>, row: &Row<'_>, new: &Service) -> Option<Risk> {
     if new.spec.mode.replicas().is_none() || new.spec.task.placement.constraints.is_empty() {
@@ -142,18 +124,13 @@ pub(super) fn other_node<'s>(tables: &Tables<'_, 's>, row: &Row<'s>) -> Option<R
     }
     let nodes = nodes_of_path(tables.before, row);
     let selected = tables.after.recorded_node(row);
-    // A task keeps the node of its volumes, but if all of them are new, that is any node.
-    let mut local = tables.after.rows(row.service);
-    local.retain(|other| other.is_local_volume());
-    let starts_anywhere = selected.is_none()
-        && row.service.spec.mode.replicas().is_some()
-        && !local.is_empty()
-        && local.iter().all(|other| other.past().is_empty())
-        && row.can_spread();
     let returns = nodes
         .iter()
         .any(|node| admits(row.service, node) && selected.is_none_or(|own| own.id == node.id));
-    nodes.first().filter(|_| starts_anywhere || !returns).map(|node| left_on_node(row, node))
+    nodes
+        .first()
+        .filter(|node| !returns && !volumes::has_shared(node, row.mount))
+        .map(|node| left_on_node(row, node))
 }
 
 /// New constraints drive a task away from its data, or let it wait for its volume.
@@ -179,7 +156,9 @@ pub(super) fn of_constraints<'s>(
     } else if nodes.is_empty() {
         nodes = nodes_of_path(before, row);
     }
-    let left = nodes.into_iter().find(|node| admits(old, node) && !admits(new, node))?;
+    let left = nodes.into_iter().find(|node| {
+        admits(old, node) && !admits(new, node) && !volumes::has_shared(node, row.mount)
+    })?;
     Some(left_on_node(row, left))
 }
 

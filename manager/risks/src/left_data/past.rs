@@ -49,6 +49,23 @@ pub(super) fn without_successor<'s>(tables: &Tables<'_, 's>, written: &[&'s Serv
     risks
 }
 
+/// An added row gets a new volume, although a prune has only moved the earlier one to the trash.
+pub(super) fn in_trash(after: &Table<'_>, row: &Row<'_>) -> Option<Risk> {
+    let (node, volume) = after.state.nodes().find_map(|node| {
+        let mut pruned = node.description.as_ref()?.pruned_volumes.iter();
+        let is_only_copy =
+            |name: &&String| row.sources.contains(*name) && after.volumes.copies(name).is_empty();
+        Some((node.hostname(), pruned.find(is_only_copy)?))
+    })?;
+    let problem = format!(
+        "service {} starts with an empty volume {volume}, although a prune has moved its earlier \
+         data to the trash of node {node}",
+        row.name()
+    );
+    let remedy = format!("run `swarmctl volume restore {volume}` first");
+    Some(Risk { nodes: vec![node], ..risk(LeftData, row.service, volume, problem, &remedy) })
+}
+
 /// The volumes or paths that a service with this name has used last.
 pub(super) fn used_by<'s>(
     table: &Table<'s>,

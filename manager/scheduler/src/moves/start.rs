@@ -345,7 +345,10 @@ impl<'s> Bundle<'s> {
             }
         }
         for user in self.users.iter().filter(|_| self.source.is_some()) {
-            if let Some(path) = model.saved_path_outside(user.service, node.id) {
+            if let Some(path) = model
+                .bind_outside(user.service, node.id)
+                .filter(|_| !self.companions.contains(&user.service.id))
+            {
                 return Err(format!(
                     "service {} has data in bind mount {path}, which cannot move: copy it, and add \
                      the constraint node.hostname=={name}",

@@ -23,6 +23,8 @@ pub(super) enum Edit {
     RenameDatabase,
     /// Puts the slot into the name of the volume.
     VolumePerSlot,
+    /// Gives further replicas copies on other nodes.
+    Spread,
     /// Adds a service that shares the volume of the database.
     Share,
     StartFirst,
@@ -79,6 +81,8 @@ pub(super) enum Command {
     NodesUp,
     /// Here and in `RestoreManagers`, the choice is the node that connects last.
     ChangeLeader(NodeChoice),
+    /// From now on, the user accepts each risk by its name. Until then, the managers refuse them.
+    AcceptRisks,
     SaveManagers,
     RestoreManagers(NodeChoice),
     /// Lets seconds pass. Between most other commands, the leader loops do not run.
@@ -102,6 +106,12 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
         commands.extend(episode(random));
         if !random.one_in(6) {
             commands.push(wait(random));
+        }
+    }
+    if random.one_in(3) {
+        commands.insert(0, Command::AcceptRisks);
+        if random.one_in(2) {
+            commands.insert(0, Command::Edit(Edit::Spread));
         }
     }
     // Without earlier tasks, the managers know least about a volume. The last deployment follows.

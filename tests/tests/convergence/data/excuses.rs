@@ -14,14 +14,14 @@ pub(super) enum Excuse {
     Snapshot,
     /// Restored managers cannot recognize the valid copy.
     RestoredManagers,
-    /// A command has warned that the database may not get the valid copy.
-    SplitWarning,
-    /// A command has warned that the database leaves the copy of a further replica.
-    SpareCopyWarning,
-    /// A task has run on a copy of its own, after a warning.
+    /// The user has accepted that the database may not get the valid copy.
+    AcceptedSplit,
+    /// The user has accepted that the database leaves the copy of a further replica.
+    AcceptedSpareCopy,
+    /// A task has run on a copy of its own, which the user has accepted.
     OwnCopy,
-    /// Two tasks have written to one copy, after a warning.
-    SecondWriterWarning,
+    /// Two tasks have written to one copy, which the user has accepted.
+    AcceptedSecondWriter,
     /// A task that the restored managers lack has written beside another one.
     ForgottenTask,
     /// A migration has destroyed a row that its deployment could not save.

@@ -143,7 +143,7 @@ impl Ledger {
             _ if may_have_own_copy => _ = self.excuses.insert(Excuse::OwnCopy),
             Some(claim) if claim.kind == CopyKind::Named => {
                 *claim = Claim { row, node, saved_row: None, kind };
-                self.excuses.insert(Excuse::SpareCopyWarning);
+                self.excuses.insert(Excuse::AcceptedSpareCopy);
             }
             Some(claim) => {
                 let problem = format!(
@@ -195,7 +195,7 @@ impl Ledger {
                     "a volume has one writer",
                     || format!("{} and {} write to {volume}", first.name(), second.name()),
                 )?;
-                self.excuses.insert(Excuse::SecondWriterWarning);
+                self.excuses.insert(Excuse::AcceptedSecondWriter);
             }
         }
         Ok(())
@@ -243,7 +243,7 @@ impl Ledger {
                 })
             };
             if names_copy(RiskKind::SplitVolume) {
-                self.mark_doubtful(&volume, Excuse::SplitWarning);
+                self.mark_doubtful(&volume, Excuse::AcceptedSplit);
             } else if names_copy(RiskKind::LeftData)
                 && claim.kind == CopyKind::Additional
                 && self.replicated.contains(&volume)

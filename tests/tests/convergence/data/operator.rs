@@ -1,5 +1,5 @@
 //! Executes commands as `swarmctl` would, lets time pass, and notes in the ledger what the user
-//! was warned of or has given up.
+//! has accepted or given up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use store::State;
 use tokio::runtime::Runtime;
 use types::backup::{Repository, RestoreKind};
 use types::node::{Availability, NodeState};
-use types::risk::Risk;
+use types::risk::{Risk, RiskKinds};
 use types::service::ServiceMode;
 use types::volume_move::VolumeMove;
 use types::{NodeId, NodeSpec, Service, ServiceSpec, TaskState};
@@ -60,6 +60,7 @@ impl Operator {
         }
         site.exchange_messages(&mut manager.world());
         let file = ComposeFile::default();
+        let api = api.accepting(RiskKinds::default());
         Self { runtime, manager, api, site, file, saved: None, has_restored_managers: false }
     }
 
@@ -69,6 +70,7 @@ impl Operator {
         let before = self.manager.publish();
         match command {
             Command::Wait(seconds) => return self.wait(seconds),
+            Command::AcceptRisks => self.api = self.api.clone().accepting(RiskKinds::all()),
             Command::Edit(edit) => self.file.edit(edit),
             Command::Deploy => self.deploy()?,
             Command::DataRollback => self.roll_back_data()?,

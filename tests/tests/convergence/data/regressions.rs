@@ -5,7 +5,7 @@ use super::command::Command::{
     Restore, RestoreManagers, Rollback, SaveManagers, Scale, StackRollback, ToggleStranger, Wait,
 };
 use super::command::Edit::{
-    Backup, DestructiveVersion, RenameDatabase, RenameVolume, Share, VolumePerSlot,
+    Backup, DestructiveVersion, RenameDatabase, RenameVolume, Share, Spread, VolumePerSlot,
 };
 use super::command::Fault::{CutOff, LoseDisk, PowerOff, Reboot, StopDaemon};
 use super::command::NodeChoice::{Data, Node, Target};
@@ -136,7 +136,10 @@ const SEQUENCES: &[&[Command]] = &[
 #[test]
 fn rare_sequences_of_longer_runs_keep_the_data() {
     for commands in SEQUENCES {
-        assert_eq!(super::run(commands), Ok(()), "{commands:?}");
+        for start in [&[][..], &[Command::AcceptRisks], &[Command::AcceptRisks, Edit(Spread)]] {
+            let all = [start, *commands].concat();
+            assert_eq!(super::run(&all), Ok(()), "{all:?}");
+        }
     }
 }
 

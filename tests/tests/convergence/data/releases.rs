@@ -20,6 +20,9 @@ impl Operator {
         let preview = DeployStack { dry_run: true, ..request.clone() };
         // A refused request names no risk, and so excuses nothing.
         let Ok(plan) = self.call(self.api.deploy_stack(preview)) else { return Ok(()) };
+        if plan.risks.iter().any(|risk| !risk.is_accepted) {
+            return Ok(());
+        }
         if let Some(saving) = &plan.saving {
             self.site.save(saving);
         }

@@ -30,6 +30,7 @@ pub(super) struct Daemon {
     pub(super) backups: Vec<BackupOrder>,
     pub(super) results: BTreeMap<TaskId, BackupResult>,
     removed_volumes: Vec<String>,
+    given_up_volumes: Vec<String>,
     described: Option<NodeDescription>,
 }
 
@@ -66,6 +67,7 @@ impl Machine {
     /// Sends the description of the node if it has changed, and stores it as the dispatcher does.
     fn describe(&mut self, world: &mut World, node: NodeId, occasion: Occasion) {
         self.daemon.removed_volumes.retain(|name| !self.disk.volumes.contains_key(name));
+        self.daemon.given_up_volumes.retain(|name| !self.disk.volumes.contains_key(name));
         let steps = self.daemon.steps.clone().unwrap_or_else(|| {
             let fences = self.disk.volumes.values().filter_map(|volume| volume.fence);
             fences.map(|fence| (fence.move_id(), MoveStep::Copying)).collect()
@@ -77,6 +79,7 @@ impl Machine {
             volumes: self.disk.describe(),
             volume_moves: steps.into_iter().map(report).collect(),
             removed_volumes: self.daemon.removed_volumes.clone(),
+            given_up_volumes: self.daemon.given_up_volumes.clone(),
             missing_volumes: vec![],
             unlisted_volumes: vec![],
             ..stored.description.clone().unwrap_or_default()
@@ -218,6 +221,9 @@ impl Site {
             && !machine.is_moving(name)
             && !used_volumes(world, node).contains(name)
         {
+            if machine.disk.volumes.contains_key(name) {
+                machine.daemon.given_up_volumes.push(name.to_owned());
+            }
             machine.remove_volume(name, &mut self.ledger);
         }
     }

@@ -45,6 +45,7 @@ pub(super) struct ComposeFile {
     is_database_renamed: bool,
     has_volume_per_slot: bool,
     has_sharer: bool,
+    spreads: bool,
     starts_first: bool,
     backup: &'static str,
 }
@@ -59,6 +60,7 @@ impl ComposeFile {
             Edit::RenameVolume => self.is_volume_renamed ^= true,
             Edit::RenameDatabase => self.is_database_renamed ^= true,
             Edit::VolumePerSlot => self.has_volume_per_slot ^= true,
+            Edit::Spread => self.spreads ^= true,
             Edit::Share => self.has_sharer ^= true,
             Edit::StartFirst => self.starts_first ^= true,
             Edit::Backup(settings) => self.backup = settings,
@@ -87,6 +89,9 @@ impl ComposeFile {
         let name = if self.is_database_renamed { "s_pg" } else { "s_db" };
         let mut database = service(name, self.source());
         Arc::make_mut(&mut database.task).container.image = self.image().into();
+        if self.spreads {
+            Arc::make_mut(&mut database.task).placement.preferences.push("node.labels.zone".into());
+        }
         if self.starts_first {
             database.update_config.order = UpdateOrder::StartFirst;
         }

@@ -11,6 +11,15 @@ use volume::{Docker, DockerContainer, IfNotEmpty};
 use super::{Volumes, pause};
 use crate::{Error, ErrorKind};
 
+/// The containers and data that Docker or Podman have of a Compose project.
+pub struct DockerProject {
+    pub containers: Vec<DockerContainer>,
+    /// The requested volumes that have files.
+    pub volumes: Vec<String>,
+    /// Those of them that belong to Podman.
+    pub podman_volumes: Vec<String>,
+}
+
 impl Volumes {
     /// Writes the archive of a volume. With `should_pause`, its containers are paused briefly, so
     /// that the archive is crash-consistent.
@@ -85,18 +94,21 @@ impl Volumes {
     pub async fn find_in_docker(
         &self,
         project: String,
+        directory: String,
         volumes: Vec<String>,
         bind_targets: BTreeSet<String>,
-    ) -> Result<(Vec<DockerContainer>, Vec<String>), Error> {
+    ) -> Result<DockerProject, Error> {
         on_thread(move || -> Result<_, Error> {
             let docker = Docker::of_machine()?;
-            let mut with_files = vec![];
+            let containers = docker.containers(&project, &directory, &bind_targets)?;
+            let mut found = DockerProject { containers, volumes: vec![], podman_volumes: vec![] };
             for name in volumes {
                 if docker.has_files(&name)? {
-                    with_files.push(name);
+                    found.podman_volumes.extend(docker.is_of_podman(&name)?.then(|| name.clone()));
+                    found.volumes.push(name);
                 }
             }
-            Ok((docker.containers(&project, &bind_targets)?, with_files))
+            Ok(found)
         })
         .await
     }

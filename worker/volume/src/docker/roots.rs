@@ -16,6 +16,7 @@ const OPTION_FILES: [&str; 5] = [
     "/etc/sysconfig/docker",
     "/etc/conf.d/docker",
 ];
+const PODMAN: &str = "containers/storage";
 const DROP_INS: &str = "/etc/systemd/system/docker.service.d";
 
 /// The data roots that are configured, or else the default ones. They need not exist. After a
@@ -28,6 +29,25 @@ pub(super) fn find() -> BTreeSet<PathBuf> {
     }
     let roots = configured(&words, &CONFIGS);
     if roots.is_empty() { DEFAULTS.map(PathBuf::from).into() } else { roots }
+}
+
+/// The directories in which Podman keeps the volumes of root, and those of other users.
+pub(super) fn of_podman() -> impl Iterator<Item = PathBuf> {
+    let of_users = entries("/home").map(|home| home.join(".local/share").join(PODMAN));
+    let all = [Path::new("/var/lib").join(PODMAN)].into_iter().chain(of_users);
+    all.filter(|root| root.join("volumes").is_dir())
+}
+
+pub(super) fn is_of_podman(volume: &Path) -> bool {
+    volume.ancestors().any(|root| root.ends_with(PODMAN))
+}
+
+/// Whether a process has mounted a volume of Podman, whose database of containers is not read.
+pub(super) fn is_mounted(volume: &str) -> bool {
+    let root = format!("/volumes/{volume}/_data ");
+    let mut tables =
+        entries("/proc").filter_map(|process| fs::read(process.join("mountinfo")).ok());
+    tables.any(|table| String::from_utf8_lossy(&table).contains(&root))
 }
 
 fn entries(dir: &str) -> impl Iterator<Item = PathBuf> + use<> {

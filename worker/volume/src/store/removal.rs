@@ -9,6 +9,7 @@ use types::volume_trash::Disposal;
 use types::{Event, EventKind, Timestamp};
 
 use super::{Activity, State, VolumeStore};
+use crate::directory::removed::Intent;
 use crate::reservation::{Purpose, Reservation};
 use crate::{Error, Removed, Volume, VolumeRequest};
 
@@ -16,6 +17,8 @@ use crate::{Error, Removed, Volume, VolumeRequest};
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long the removal of a stack's volumes waits for the leader to report that they have no owner.
 const OWNERS_WAIT_MAX: Duration = Duration::from_secs(15);
+/// How long the removal of a service's volume waits until the managers know of it.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(20);
 
 impl State {
@@ -103,12 +106,12 @@ impl VolumeStore {
         let deadline = tokio::time::Instant::now() + OWNERS_WAIT_MAX;
         let mut results = vec![];
         for Volume { name, .. } in volumes {
-            let mut removed = self.remove_unowned(&name).await;
+            let mut removed = self.remove_unless(&name, Volume::is_kept, Intent::GiveUp).await;
             while matches!(removed, Err(Error::InUse { is_local: false, .. } | Error::Kept(_)))
                 && tokio::time::Instant::now() < deadline
             {
                 tokio::time::sleep(RELEASE_POLL).await;
-                removed = self.remove_unowned(&name).await;
+                removed = self.remove_unless(&name, Volume::is_kept, Intent::GiveUp).await;
             }
             results.push(match removed {
                 Err(Error::Unknown(_)) => {
@@ -118,6 +121,10 @@ impl VolumeStore {
                 Err(Error::InUse { .. }) if deployer.is_some() => Err(Error::Kept(name)),
                 result => result,
             });
+        }
+        if deployer.is_none() {
+            let (store, stack) = (self.clone(), stack.to_owned());
+            blocking(move || store.forget_paths_of(&stack)).await;
         }
         results
     }
@@ -143,7 +150,7 @@ impl VolumeStore {
 
     /// Removes a volume that the user has not named, unless it may have the data of a service.
     pub async fn remove_unowned(&self, name: &str) -> Result<Removed, Error> {
-        self.remove_unless(name, Volume::is_kept).await
+        self.remove_unless(name, Volume::is_kept, Intent::Prune).await
     }
 
     /// Removes a volume, also if a service owns it.
@@ -151,13 +158,21 @@ impl VolumeStore {
     /// # Errors
     /// If there is none with this name, a task uses it, or it cannot be removed.
     pub async fn remove(&self, name: &str) -> Result<Removed, Error> {
-        self.remove_unless(name, |_volume| false).await
+        let removed = self.remove_unless(name, |_volume| false, Intent::GiveUp).await?;
+        // Until the managers know, they would send the next task here instead of to another copy.
+        let deadline = tokio::time::Instant::now() + REPORT_WAIT_MAX;
+        let is_listed = || removed.holder.is_some() && self.shared.lock().listed.contains(name);
+        while is_listed() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(RELEASE_POLL).await;
+        }
+        Ok(removed)
     }
 
     async fn remove_unless(
         &self,
         name: &str,
         is_kept: fn(&Volume) -> bool,
+        intent: Intent,
     ) -> Result<Removed, Error> {
         let (volume, removal) = {
             let mut state = self.shared.lock();
@@ -180,11 +195,11 @@ impl VolumeStore {
         blocking(move || {
             let shared = &removal.shared; // The closure owns the reservation until the end.
             let _writing = shared.begin_write();
-            let disposal = store.keep(&volume, None)?;
+            let disposal = store.keep(&volume, None, intent)?;
             if !matches!(disposal, Disposal::InTrash(_)) {
                 shared.directory.remove(&volume)?;
             }
-            shared.lock().forget(&volume);
+            shared.lock().forget(&volume, intent);
             shared.save_removed();
             shared.notify();
             store.report("destroy", &volume);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use types::Timestamp;
 use types::deployer::Confinement;
+use types::node::NODE_VOLUMES_MAX;
 use types::stack::STACK_LABEL;
 use types::volume::ANONYMOUS_LABEL;
 use types::volume_trash::{
@@ -13,6 +14,7 @@ use types::volume_trash::{
 };
 
 use super::{Kept, Record, is_short_lived, may_access, policy};
+use crate::directory::removed::Intent;
 use crate::shadow::space::Usage;
 use crate::store::Activity;
 use crate::{Error, Volume, VolumeStore};
@@ -105,6 +107,19 @@ impl VolumeStore {
         discarded.map(|()| deleted)
     }
 
+    /// The names of the volumes whose latest data a prune has moved to the trash.
+    pub fn pruned(&self) -> Vec<String> {
+        let mut latest = std::collections::BTreeMap::new();
+        for record in self.shared.trash.records() {
+            latest.insert(record.entry.volume, record.is_pruned);
+        }
+        let state = self.shared.lock();
+        latest.retain(|name, is_pruned| {
+            *is_pruned && !state.volumes.contains_key(name) && !state.has_given_up(name)
+        });
+        latest.into_keys().take(NODE_VOLUMES_MAX).collect()
+    }
+
     /// Returns whether the entry has existed. The caller then deletes the discarded files.
     fn discard_entry(&self, id: &str, cause: &str) -> Result<bool, Error> {
         let mut entries = self.shared.trash.entries.lock();
@@ -113,6 +128,7 @@ impl VolumeStore {
         };
         self.shared.directory.discard_entry(&entries[position].dir)?;
         let volume = entries.remove(position).record.entry.volume;
+        self.shared.notify();
         tracing::info!(id, volume, cause, "deleted an entry of the trash");
         Ok(true)
     }
@@ -157,13 +173,19 @@ impl VolumeStore {
     /// Moves a volume that is being removed into the trash, if it belongs there. Otherwise, the
     /// caller deletes it. `task` names the container with which it goes. The caller must exclude
     /// other writers.
-    pub(crate) fn keep(&self, volume: &Volume, task: Option<String>) -> Result<Disposal, Error> {
+    pub(crate) fn keep(
+        &self,
+        volume: &Volume,
+        task: Option<String>,
+        intent: Intent,
+    ) -> Result<Disposal, Error> {
         let directory = &self.shared.directory;
         if !self.is_worth_keeping(volume) {
             return Ok(Disposal::NothingKept);
         }
         let mut record = self.shared.trash.new_record(volume, TrashReason::Removed);
         record.entry.task = task;
+        record.is_pruned = intent == Intent::Prune && !volume.labels.contains_key(ANONYMOUS_LABEL);
         let id = record.entry.id.clone();
         let mut entries = self.shared.trash.entries.lock();
         // While there are other entries, the policy decides which of them give way.

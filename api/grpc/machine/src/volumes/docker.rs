@@ -11,14 +11,15 @@ pub(super) async fn find_docker_project(
     api: &Volumes,
     request: wire::FindDockerProjectRequest,
 ) -> Reply<wire::FindDockerProjectResponse> {
-    let wire::FindDockerProjectRequest { project, volumes, bind_targets } = request;
-    let found = api.find_in_docker(project, volumes, bind_targets.into_iter().collect()).await;
-    let (containers, volumes) = found.map_err(status::of)?;
-    let is_known = !containers.is_empty() || !volumes.is_empty();
+    let wire::FindDockerProjectRequest { project, directory, volumes, bind_targets } = request;
+    let found = api.find_in_docker(project, directory, volumes, bind_targets.into_iter().collect());
+    let found = found.await.map_err(status::of)?;
+    let is_known = !found.containers.is_empty() || !found.volumes.is_empty();
     let own = if is_known { api.describe().await } else { vec![] };
     Ok(wire::FindDockerProjectResponse {
-        containers: containers.into_iter().map(container_message).collect(),
-        volumes,
+        containers: found.containers.into_iter().map(container_message).collect(),
+        volumes: found.volumes,
+        podman_volumes: found.podman_volumes,
         own_volumes: own.into_iter().map(|volume| (volume.name, volume.imported_at.0)).collect(),
     })
 }
@@ -35,6 +36,7 @@ pub(super) async fn import_from_docker(
 fn container_message(container: DockerContainer) -> wire::DockerContainer {
     wire::DockerContainer {
         name: container.name,
+        project: container.project,
         service: container.service.unwrap_or_default(),
         number: container.number,
         is_running: container.is_running,

@@ -82,7 +82,12 @@ impl Mounts {
         paths.find(|path| path.volume == mount.source && path.subpath() == mount.volume.subpath)
     }
 
-    pub(super) fn request(&self) -> FindDockerProjectRequest {
+    /// For a stack that has services already, it only concerns the added volumes, if there are any.
+    pub(super) fn request(
+        &self,
+        directory: &Path,
+        deployed: &[ServiceSpec],
+    ) -> Option<FindDockerProjectRequest> {
         let mut volumes = BTreeSet::new();
         let mut targets = BTreeSet::new();
         for mount in self.all().filter(|mount| is_plain_volume(mount)) {
@@ -92,11 +97,19 @@ impl Mounts {
                 volumes.insert(mount.source.clone());
             }
         }
-        FindDockerProjectRequest {
-            project: self.stack.clone(),
-            volumes: volumes.into_iter().collect(),
-            bind_targets: targets.into_iter().collect(),
+        for mount in deployed.iter().flat_map(|service| &service.task.container.mounts) {
+            volumes.remove(&mount.source);
         }
+        let mut request = FindDockerProjectRequest {
+            volumes: volumes.into_iter().collect(),
+            ..FindDockerProjectRequest::default()
+        };
+        if deployed.is_empty() {
+            request.project.clone_from(&self.stack);
+            request.directory = directory.file_name().unwrap_or_default().display().to_string();
+            request.bind_targets.extend(targets);
+        }
+        (deployed.is_empty() || !request.volumes.is_empty()).then_some(request)
     }
 
     /// `elsewhere` has the volumes of the other nodes. Reads the user's files, and so blocks.
@@ -106,9 +119,17 @@ impl Mounts {
         found: &FindDockerProjectResponse,
         elsewhere: &BTreeSet<String>,
     ) -> Handover {
+        // A project with another name only counts if it has a service of these files.
+        let mut containers = found.containers.clone();
+        containers.retain(|container| {
+            let mut siblings =
+                found.containers.iter().filter(|other| other.project == container.project);
+            container.project.eq_ignore_ascii_case(&self.stack)
+                || siblings.any(|other| self.services.contains_key(&other.service))
+        });
         let mut needs = Needs::default();
         needs.imports.extend(found.volumes.iter().map(|name| (name.clone(), Path::new(name))));
-        for container in &found.containers {
+        for container in &containers {
             for mount in &container.mounts {
                 self.add_need(&mut needs, machine, container, mount);
             }
@@ -129,11 +150,11 @@ impl Mounts {
             ));
         }
         copies.extend(needs.files.iter().filter_map(|(local, path)| machine.fetch(path, local)));
-        let is_running = found.containers.iter().any(|container| container.is_running);
+        let is_running = containers.iter().any(|container| container.is_running);
         let has_data = self.all().any(|mount| !mount.read_only && mount.kind != MountKind::Tmpfs);
         Handover {
             endangers_data: !copies.is_empty() || (is_running && has_data),
-            lines: self.lines(machine, &found.containers, copies),
+            lines: self.lines(machine, &containers, &found.podman_volumes, copies),
             sent: needs.sent,
         }
     }
@@ -193,6 +214,7 @@ impl Mounts {
         &self,
         machine: &Machine,
         containers: &[DockerContainer],
+        podman_volumes: &[String],
         copies: Vec<String>,
     ) -> Vec<String> {
         let docker = |command: &str, is_selected: fn(&DockerContainer) -> bool| {
@@ -201,7 +223,11 @@ impl Mounts {
             (!names.is_empty()).then(|| machine.command(command, &names))
         };
         let stop = docker("docker stop", |container| container.is_running);
-        let Self { stack, .. } = self;
+        let named =
+            containers.iter().map(|container| &container.project).find(|name| !name.is_empty());
+        let stack = named.unwrap_or(&self.stack);
+        let engine =
+            if containers.is_empty() && !podman_volumes.is_empty() { "Podman" } else { "Docker" };
         let problem = match (&stop, copies.as_slice()) {
             (None, []) => return vec![],
             (Some(_), []) => format!("still runs the Compose project {stack}"),
@@ -210,7 +236,7 @@ impl Mounts {
             ),
         };
         let warning = format!(
-            "warning: Docker on node {} {problem}: run these commands first, which leave Docker's \
+            "warning: {engine} on node {} {problem}: run these commands first, which leave {engine}'s \
              containers and data in place",
             machine.hostname
         );

@@ -91,7 +91,13 @@ impl AllowList<'_> {
     }
 
     fn check_container_labels(&mut self, labels: &Labels) {
-        let mut known = vec![RECEIVE_LABEL, SEND_LABEL, PENDING_BUILD_LABEL, BLOCKED_LABEL];
+        let mut known = vec![
+            RECEIVE_LABEL,
+            SEND_LABEL,
+            PENDING_BUILD_LABEL,
+            BLOCKED_LABEL,
+            types::service::labels::DISPOSABLE_PATHS,
+        ];
         known.extend(labels.keys().map(String::as_str).filter(|key| {
             let volume = key.strip_prefix(FILES_LABEL_PREFIX).and_then(Derived::of);
             volume.is_some_and(|(stack, _)| stack == self.stack)

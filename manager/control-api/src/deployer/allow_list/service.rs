@@ -44,11 +44,24 @@ impl AllowList<'_> {
         let stored = self.state.service_by_name(name);
         self.begin(Kind::Service, name, stored.map(|service| &service.spec.labels));
         // Routes and backups are checked below, and the maximum of autoscaling with the totals.
-        let [route, listen, steps, matches, error_rate, autoscale, rebalance, backup, command] =
-            labels::ALL;
+        let [
+            route,
+            listen,
+            steps,
+            matches,
+            error_rate,
+            autoscale,
+            rebalance,
+            backup,
+            command,
+            accept,
+            disposable,
+            writers,
+        ] = labels::ALL;
         let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
         let known = [
             settings.as_slice(),
+            &[accept, disposable, writers],
             &[command, labels::BACKUP_IF_UNNAMED, labels::BACKUP_PATHS, STACK_IMAGE_LABEL],
             &types::schedule::LABELS,
         ]

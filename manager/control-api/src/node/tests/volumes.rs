@@ -131,17 +131,10 @@ async fn only_named_volumes_of_removed_nodes_are_given_up() {
 }
 
 #[tokio::test]
-async fn forced_removal_abandons_volumes_also_after_an_earlier_removal() {
-    for was_removed in [false, true] {
-        let fixture = cluster().await;
-        fixture.set_node_state("n2", NodeState::Down).await;
-        if was_removed {
-            fixture.api.remove_node("n2", NO_FORCE).await.unwrap();
-        }
-        assert_eq!(fixture.api.volumes_abandoned_with("n2"), ["db", "off"]);
-        fixture.api.remove_node("n2", FORCE).await.unwrap();
-        assert!(lost_on_n2(&fixture).is_empty());
-        let error = fixture.api.remove_node("n2", FORCE).await.unwrap_err();
-        assert_eq!(error.to_string(), "node n2 not found");
-    }
+async fn forced_removal_gives_up_no_volume() {
+    let fixture = cluster().await;
+    fixture.api.remove_node("n2", FORCE).await.unwrap();
+    let error = fixture.api.remove_node("n2", FORCE).await.unwrap_err();
+    assert_eq!(error.to_string(), "node n2 not found");
+    assert_eq!(lost_on_n2(&fixture), ["db", "off"]);
 }

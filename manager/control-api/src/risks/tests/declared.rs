@@ -9,7 +9,7 @@ async fn shared_variable_is_no_risk_if_another_service_of_the_stack_mounts_its_p
         ("d:/other", "PGDATA=/pg/data", "UnkeptData /pg/data"),
         ("d:/pg ro", "PGDATA=/pg/data", "UnkeptData /pg/data"),
         // The image shows that this service stores files of its own.
-        ("d:/pg/data postgres", "postgres PGDATA=/pg/data", "UnkeptData /pg/data"),
+        ("d:/pg/data postgres", "postgres PGDATA=/pg/data start-first", "UnkeptData /pg/data"),
     ] {
         let fixture = swarm().await;
         let api = &fixture.api;
@@ -34,7 +34,7 @@ async fn volume_of_an_image_is_known_before_a_node_has_the_image() {
     let api =
         swarm().await.api.with_registry(Some(registry::Client::new(registry::Options::default())));
     for tag in ["manifest", "index"] {
-        let mut db = spec("db", "d:/pg");
+        let mut db = spec("db", "d:/pg many start-first");
         Arc::make_mut(&mut db.task).container.image = format!("{}/pg:{tag}", server.host()).into();
         let plan = api.plan_creation(db, ImageOptions::default()).await.unwrap();
         assert_eq!(summary(&plan.risks), "UnkeptData /pg/data, UnkeptData /18", "{tag}");

@@ -33,10 +33,11 @@ async fn every_end_of_a_task_names_the_data_for_which_none_waits() {
     for (words, expected) in [
         ("old:/d", ["", "", "", ""]),
         ("old:/d global", ["", "LeftData old", "", ""]),
-        (":/d", [UNNAMED; 4]),
-        ("/srv:/d", [BIND, BIND, BIND, ""]),
-        ("/srv:/d n1", ["", BIND, BIND, ""]),
-        ("/srv:/d old:/e", ["", BIND, BIND, ""]),
+        (":/d", ["", "", "", ""]),
+        (":/d start-first", [UNNAMED; 4]),
+        ("/srv:/d", ["", BIND, "", ""]),
+        ("/srv:/d n1", ["", BIND, "", ""]),
+        ("/srv:/d old:/e", ["", BIND, "", ""]),
         ("/srv:/d global", ["", BIND, BIND, ""]),
         ("/srv:/d ro nfs:/e", ["", "", "", ""]),
     ] {
@@ -56,7 +57,7 @@ async fn every_end_of_a_task_names_the_data_for_which_none_waits() {
 
 #[tokio::test]
 async fn removal_of_a_stack_names_the_files_that_end_with_a_task() {
-    for (words, expected) in [("postgres", "UnkeptData /pg/data"), ("postgres old:/pg/data", "")] {
+    for (words, expected) in [("postgres start-first", "UnkeptData /pg/data"), ("postgres", "")] {
         let api = swarm_with_database(words).await.api;
         let waits = false;
         assert_eq!(summary(&api.remove_stack("s", waits).await.unwrap().risks), expected);
@@ -71,14 +72,37 @@ async fn promotion_names_the_data_of_a_service_for_workers() {
 }
 
 #[tokio::test]
-async fn label_for_a_second_node_unties_a_bind_mount() {
-    let fixture = swarm_with_constraint("/srv:/d", "node.labels.db==yes").await;
-    let label = |spec: &mut NodeSpec| spec.labels = [("db".into(), "yes".into())].into();
-    assert_eq!(node_risks(&fixture, "n1", label).await, "");
-    let mut first = Node::clone(fixture.store.state().node(node_id("n1")).unwrap());
-    label(&mut first.spec);
-    fixture.commit(Action::Update(first.into())).await;
-    assert_eq!(node_risks(&fixture, "n2", label).await, "UnkeptData /srv");
+async fn task_waits_for_its_path_until_the_user_gives_it_up() {
+    let fixture = swarm().await;
+    let api = &fixture.api;
+    let service = api.create_service(spec("db", "/srv:/d")).await.unwrap().service;
+    fixture.add_task(1, &service, "n2", TaskState::Running).await;
+    let nodes = || {
+        let state = fixture.store.state();
+        let model = volumes::Volumes::new(&state);
+        model.placement(&model.next_task(&service, 1)).map(|placement| placement.nodes)
+    };
+    assert_eq!(nodes(), Some([node_id("n2")].into()));
+    let force = true;
+    api.remove_node("n2", force).await.unwrap();
+    assert_eq!(nodes(), Some([node_id("n2")].into()));
+    api.abandon_volumes("n2", &["/srv".to_owned()]).await.unwrap();
+    assert_eq!(nodes(), None);
+}
+
+#[tokio::test]
+async fn path_on_a_network_file_system_allows_each_node_that_has_it() {
+    let fixture = swarm_with_database("/mnt/nfs/db:/d").await;
+    for (name, expected) in [("n1", &["n1"][..]), ("n2", &["n1", "n2"])] {
+        let mut node = Node::clone(fixture.store.state().node(node_id(name)).unwrap());
+        node.description.as_mut().unwrap().shared_paths = vec!["/mnt/nfs".to_owned()];
+        fixture.commit(Action::Update(node.into())).await;
+        let state = fixture.store.state();
+        let model = volumes::Volumes::new(&state);
+        let task = model.next_task(state.service_by_name("s_db").unwrap(), 1);
+        let allowed = expected.iter().map(|name| node_id(name)).collect();
+        assert_eq!(model.placement(&task).unwrap().nodes, allowed);
+    }
 }
 
 fn move_to(to: &str) -> VolumeMove {
@@ -100,8 +124,7 @@ fn move_to(to: &str) -> VolumeMove {
 async fn move_names_the_data_that_it_does_not_carry() {
     for (words, to, expected) in [
         ("old:/e", "n2", ""),
-        ("old:/e :/d", "n2", UNNAMED),
-        ("old:/e /srv:/d", "n2", BIND),
+        ("old:/e many :/d start-first", "n2", UNNAMED),
         ("old:/e /srv:/d", "n1", ""),
     ] {
         let fixture = swarm_with_database(words).await;
@@ -115,7 +138,7 @@ async fn move_names_the_data_that_it_does_not_carry() {
 #[tokio::test]
 async fn new_content_has_the_risks_of_replacing_the_tasks() {
     for (words, expected) in
-        [("d:/d", ""), (":/d", UNNAMED), ("d:/d start-first", "SecondWriter d")]
+        [("d:/d", ""), (":/d start-first", UNNAMED), ("d:/d start-first", "SecondWriter d")]
     {
         let fixture = swarm().await;
         let named = ContentSpec { name: "c".into(), ..ContentSpec::default() };
@@ -152,7 +175,7 @@ async fn bind_mount_is_remembered_after_the_removal_of_its_service() {
         ("s_db", "/srv:/d pg17 n2", BIND),
         ("s_db", "/other:/d pg17 n1", BIND),
         ("s_db", "new:/d pg17", BIND),
-        ("s_db", "/srv:/d new:/e pg17", BIND),
+        ("s_db", "/srv:/d new:/e pg17", ""),
         ("s_renamed", "/srv:/d pg17 n1", ""),
         ("s_renamed", "/srv:/d pg18 n1", BIND),
         ("s_renamed", "/srv:/d pg17 n2", BIND),

@@ -72,6 +72,7 @@ fn add_setting(spec: &mut ServiceSpec, word: &str) {
             "job" => {
                 spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 }
             }
+            "start-first" => spec.update_config.order = types::update::UpdateOrder::StartFirst,
             "ro" => task.container.mounts[0].read_only = true,
             "apart" => task.placement.max_replicas = 1,
             "typo" => task.placement.constraints.push("node.name!=a".into()),
@@ -129,8 +130,9 @@ async fn conversion_replaces_no_data_and_can_be_rolled_back() {
     let first_slot = unnamed.replace("{{.Task.Slot}}", "1");
     for (old, new, volume) in [
         ("/home/me/data=/d", "s.dir.data=/d", "s.dir.data"),
-        ("=/var/db", "=/var/db", first_slot.as_str()),
-        ("db:1", "db:1", first_slot.as_str()),
+        // With start-first, Docker's rules give a volume no name.
+        ("=/var/db start-first", "=/var/db", first_slot.as_str()),
+        ("db:1 start-first", "db:1", first_slot.as_str()),
     ] {
         let fixture = swarm().await;
         let convert =

@@ -93,7 +93,7 @@ fn first_task_selects_a_node_for_its_whole_group() {
         (&["a job", "a @n3"], "n3 n3", None),
         (&["a-{{.Task.Slot}}", "a-1"], "n1 n1", None),
         (&["{{.Service.Name}}", "{{.Service.Name}}"], "n1 n2", None),
-        (&["a", "a replicated"], "n1 n2", None),
+        (&["a", "a replicated"], "n1 n1", None),
         (&["@n1 2", "@n2 2", "@n3", "a 1", "a 2"], "n1 n2 n3 n3 n3", None),
         (&["a 1", "@n1 3", "a 3"], "n1 - n1", None),
         (&["a @n1", "a @n2"], "n1 n2", Some(Unfit::Constraints)),

@@ -47,6 +47,9 @@ pub const STOP_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 /// Name of the sysctl in which a spec stores the NIS domain name of its container.
 pub const DOMAIN_NAME: &str = "kernel.domainname";
 
+/// The container's copy of the service label `swarm.disposable`. Only the managers set it.
+pub const DISPOSABLE_PATHS: &str = "swarm.disposable-paths";
+
 /// Command, environment, mounts and restrictions of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -119,7 +122,7 @@ impl ContainerSpec {
     /// Whether the user has declared that the files at this target of a mount may be lost.
     #[must_use]
     pub fn is_disposable(&self, target: &str) -> bool {
-        let Some(paths) = self.labels.get(crate::service::labels::DISPOSABLE_PATHS) else {
+        let Some(paths) = self.labels.get(DISPOSABLE_PATHS) else {
             return false;
         };
         paths.split(',').any(|path| clean_path(path.trim()) == clean_path(target))

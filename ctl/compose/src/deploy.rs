@@ -81,7 +81,7 @@ pub(crate) fn read_into(
     local_restart.or(restart).unwrap_or_default()
 }
 
-pub(crate) fn is_single(spec: &ServiceSpec) -> bool {
+fn is_single(spec: &ServiceSpec) -> bool {
     matches!(spec.mode, ServiceMode::Replicated { replicas: 1 })
 }
 

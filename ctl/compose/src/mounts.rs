@@ -112,11 +112,6 @@ fn is_path(source: &str) -> bool {
     source.starts_with(['/', '.', '~'])
 }
 
-/// Whether an entry of `volumes` is written with an absolute source.
-pub(crate) fn has_absolute_source(node: &Node) -> bool {
-    node.get("source").unwrap_or(node).text().is_some_and(|text| text.starts_with('/'))
-}
-
 /// The source of a bind mount. It is absolute, unless the path becomes a volume.
 pub(crate) fn host_path(item: &Item, path: &str) -> String {
     let context = item.context;

@@ -155,8 +155,6 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
     };
     if item.context.is_compose_stack() {
         service_rules::adapt(&mut fields, &mut service);
-    } else if is_stack {
-        service_rules::warn_of_mounts(&mut fields, &service.spec);
     }
     if !is_stack && let Err(problem) = service.check_scale(service.scale()) {
         fields.item.error(problem);

@@ -1,23 +1,17 @@
-//! The effects of a stack's rules on one service: Compose's rules adapt it, and Docker's rules warn.
+//! The effects of Compose's rules on one service of a stack.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use types::ServiceSpec;
-use types::constraint::Constraint;
-use types::container_spec::MountKind;
 use types::dependency::Dependency;
 use types::local::NetworkMode;
 use types::network::PublishedPort;
 use types::stack::ComposeOptions;
 
-use crate::deploy::is_single;
 use crate::fields::{Fields, Item, parse_flag};
-use crate::mounts;
 use crate::references::read_mounts_of;
 use crate::service::Service;
-use crate::unsupported::DEPLOY;
 
 /// Gives a service the meaning that it has in Docker Compose.
 pub(crate) fn adapt(fields: &mut Fields, service: &mut Service) {
@@ -104,36 +98,6 @@ fn merge_addresses(item: &Item, ports: Vec<PublishedPort>) -> Vec<PublishedPort>
         }
     }
     merged
-}
-
-/// Warns of the mounts whose data a service can lose under Docker's rules.
-pub(crate) fn warn_of_mounts(fields: &mut Fields, spec: &ServiceSpec) {
-    let is_tied = spec.task.placement.constraints.iter().any(selects_node);
-    // The mounts have the order of the items, unless an item is invalid, which ends the command.
-    for (item, mount) in fields.list("volumes").iter().zip(&spec.task.container.mounts) {
-        match mount.kind {
-            MountKind::Volume if mount.source.is_empty() && is_single(spec) => {
-                item.warning(format_args!(
-                    "each update deletes the data of a volume without a name: name the volume, \
-                     or use {DEPLOY}"
-                ));
-            }
-            MountKind::Bind if !is_tied && !mounts::has_absolute_source(item.node) => {
-                item.warning(format_args!(
-                    "this bind mount has other data on each node, and no files are sent: add a \
-                     constraint that selects a node, or use {DEPLOY}"
-                ));
-            }
-            MountKind::Volume | MountKind::Bind | MountKind::Tmpfs | MountKind::Image => {}
-        }
-    }
-}
-
-/// Whether a constraint selects a node by its identity or by a label that the user has given to it.
-fn selects_node(constraint: &Constraint) -> bool {
-    let Some((key, _)) = constraint.split_once("==") else { return false };
-    let key = key.trim().to_lowercase();
-    matches!(key.as_str(), "node.id" | "node.hostname" | "node.ip") || key.contains(".labels.")
 }
 
 /// Makes a service wait for its sidecar, and reports the keys that only the sidecar can have.

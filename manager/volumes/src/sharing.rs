@@ -13,15 +13,17 @@ use crate::copies::{may_be_truncated, reports};
 use crate::mounts::is_directory;
 use crate::slots::Claim;
 use crate::{
-    Obstacle, VolumeCopy, Volumes, asks_to_spread, has_node_in_name, has_task_in_name,
-    runs_on_one_node,
+    Obstacle, VolumeCopy, Volumes, asks_to_spread, has_node_in_name, has_slot_in_name,
+    has_task_in_name, runs_on_one_node,
 };
 
 impl<'s> Volumes<'s> {
     /// The copies that other slots or services use, or are about to create.
     pub(crate) fn copies_to_join(&self, claim: &Claim<'_>) -> Vec<VolumeCopy<'s>> {
         let Claim { task, mount, name } = claim;
-        let Some(own) = self.state.service(task.service_id).filter(|own| shares_copy(own)) else {
+        let is_of_slot = has_slot_in_name(mount);
+        let joins = |own: &&Service| shares_copy(own) || (is_of_slot && !own.spec.mode.is_global());
+        let Some(own) = self.state.service(task.service_id).map(AsRef::as_ref).filter(joins) else {
             return vec![];
         };
         if !is_directory(mount) || has_task_in_name(mount) || has_node_in_name(mount) {

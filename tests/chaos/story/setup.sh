@@ -24,7 +24,6 @@ services:
     volumes: ["data:/var/lib/postgresql/data"]
     healthcheck: {test: pg_isready -h 127.0.0.1 -U postgres, interval: 5s, start_period: 5m}
     deploy:
-      labels: {swarm.backup: ""}
       update_config: {monitor: 1s}
   migrate:
     <<: *app
@@ -40,12 +39,7 @@ services:
     healthcheck: {test: "wget -qO /dev/null http://127.0.0.1:8080/version", interval: "${CHECK:-2s}"}
     deploy:
       replicas: ${REPLICAS:-2}
-      labels:
-        swarm.backup: ""
-        swarm.update-steps: ${STEPS:-}
-        swarm.route: >-
-          www.example.com,port=8080,maintenance=${MAINTENANCE:-false}
-          www.example.com/admin,port=8080,auth=secret:staff
+      labels: {swarm.update-steps: "${STEPS:-}"}
       update_config: {order: start-first, parallelism: 0, monitor: 1s, failure_action: rollback}
       rollback_config: {order: start-first, parallelism: 0, monitor: 1s}
   worker:
@@ -70,6 +64,10 @@ secrets:
   admin_password: {file: admin_password}
   login: {file: login}
   staff: {file: staff}
+x-swarm:
+  route:
+    - www.example.com,service=web,port=8080,maintenance=${MAINTENANCE:-false}
+    - www.example.com/admin,service=web,port=8080,auth=secret:staff
 END
 cat > app/Dockerfile << 'END'
 FROM postgres:15 AS client
@@ -205,6 +203,16 @@ status() { curl -s -o /dev/null -w '%{http_code}' "$@" https://www.example.com/v
 node_of() { swarmctl service ps --filter desired-state=running --format '{{.Node}}' "forum_$1" | sed -n 1p; }
 other_than() { if [ "$1" = machine-2 ]; then echo machine-3; else echo machine-2; fi; }
 node_is() { swarmctl node ls --format '{{.Hostname}} {{.Status}}' | grep -x "$1 $2" > /dev/null; }
+
+# What goes wrong. Each third crash hits the same service, and the swarm replaces its task.
+kill_after() { timeout --signal KILL "$1" bash -c "$2" || true; }
+crash_task() {
+    local services=(db web worker) service task
+    service=forum_${services[${crashes:-0} % 3]} crashes=$((${crashes:-0} + 1))
+    task=$(swarmctl service ps -q --filter desired-state=running "$service" | sed -n 1p)
+    swarmctl kill "$task"
+    while swarmctl service ps -q --filter desired-state=running "$service" | grep -x "$task" > /dev/null; do sleep 0.2; done
+}
 
 # What the team does with the members. The first deployment of their stack sets the variable `quorum_checked`.
 members() { [ -z "$quorum_checked" ] || swarmctl service ps --filter desired-state=running --format "$1" quorum_m{1,2,3}; }

@@ -48,7 +48,7 @@ fn run(commands: &[Command]) -> Verdict {
 #[test]
 fn no_sequence_of_mistakes_and_failures_loses_confirmed_data() {
     // The second number is the share without any excuse, in percent. A change must not lower it.
-    let (count, checked_min) = short_or_long((140, 39), (1500, 35));
+    let (count, checked_min) = short_or_long((140, 52), (1500, 35));
     TALLY.take();
     Search { generate: command::sequence, run }.assert_rules_hold(count);
     let tally = TALLY.take();

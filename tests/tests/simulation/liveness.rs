@@ -50,7 +50,7 @@ async fn settle(cluster: &Simulation) {
 async fn add_database(cluster: &Simulation) {
     let volume = Mount {
         kind: MountKind::Volume,
-        source: "data".to_owned(),
+        source: "data-{{.Task.Slot}}".to_owned(),
         target: "/data".into(),
         ..Mount::default()
     };

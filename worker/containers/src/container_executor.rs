@@ -406,7 +406,8 @@ impl Executor for ContainerExecutor {
         self.shared.volumes.restore_paths(&task);
         // The paths of a task that runs already get their notes here.
         if task.status.state == types::TaskState::Running {
-            let (volumes, running) = (self.shared.volumes.clone(), Arc::clone(&task));
+            let volumes = self.shared.volumes.clone();
+            let running = Arc::clone(&task);
             tokio::task::spawn_blocking(move || volumes.note_written_paths(&running));
         }
         let local_options = None;

@@ -3,6 +3,7 @@
 //! While a volume moves between nodes, a *fence* forbids containers to use it, until the managers
 //! decide which copy is valid. An anonymous volume is removed with its task.
 
+mod paths;
 mod removal;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,13 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
-use types::Task;
-use types::container_spec::clean_path;
-use types::stack::STACK_LABEL;
-use types::volume_layout::{TMP, data_binds};
+use types::volume_layout::TMP;
 
 use crate::directory::save_json;
-use crate::{Error, VolumeStore};
 
 const FILE: &str = ".paths.json";
 /// Beyond this number, the oldest notes are dropped.
@@ -28,7 +24,7 @@ pub(crate) struct WrittenPaths {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Note {
+pub(crate) struct Note {
     path: String,
     identity: Identity,
     stack: Option<String>,
@@ -50,7 +46,14 @@ impl Identity {
 }
 
 impl Note {
-    fn is_missing(&self) -> bool {
+    /// Describes a path as it is now, if it exists. Blocks.
+    pub(crate) fn take(path: String, stack: Option<String>) -> Option<Self> {
+        let identity = Identity::of(&std::fs::metadata(&path).ok()?);
+        let boot_id = boot_id_for(&path);
+        Some(Self { path, identity, stack, boot_id })
+    }
+
+    pub(crate) fn is_missing(&self) -> bool {
         if self.boot_id != boot_id_for(&self.path) {
             return false;
         }
@@ -72,94 +75,36 @@ impl WrittenPaths {
         Self { file, notes: notes.unwrap_or_default() }
     }
 
+    pub(crate) fn get(&self, path: &str) -> Option<Note> {
+        self.notes.iter().find(|note| note.path == path).cloned()
+    }
+
+    pub(crate) fn insert(&mut self, note: Note) {
+        if self.notes.contains(&note) {
+            return;
+        }
+        self.notes.retain(|old| old.path != note.path);
+        let excess = (self.notes.len() + 1).saturating_sub(PATHS_MAX);
+        self.notes.drain(..excess);
+        self.notes.push(note);
+        self.save();
+    }
+
+    pub(crate) fn forget(&mut self, path: &str) {
+        self.notes.retain(|note| note.path != path);
+        self.save();
+    }
+
+    /// Lets a stack whose data was given up start on new paths.
+    pub(crate) fn forget_stack(&mut self, stack: &str) {
+        self.notes.retain(|note| note.stack.as_deref() != Some(stack));
+        self.save();
+    }
+
     /// An error is only logged, because a full disk must not keep a database from starting.
     fn save(&self) {
         if let Err(error) = save_json(&self.file, &self.notes) {
             tracing::warn!(%error, "failed to save the paths to which tasks have written");
         }
-    }
-}
-
-/// Local containers get an empty directory, as in Docker.
-fn written_by(task: &Task) -> impl Iterator<Item = String> {
-    let binds = data_binds(&task.spec.container).filter(|_| !task.is_local());
-    binds.map(|mount| clean_path(&mount.source))
-}
-
-impl VolumeStore {
-    /// The first missing one of the paths to which a task writes. Blocks.
-    pub fn missing_path_of(&self, task: &Task) -> Option<String> {
-        written_by(task).find(|path| self.is_missing(path))
-    }
-
-    pub(crate) fn is_missing(&self, path: &str) -> bool {
-        // A file server can be slow, so the lock is released first.
-        let paths = self.shared.written_paths.lock();
-        let note = paths.notes.iter().find(|note| note.path == path).cloned();
-        drop(paths);
-        note.is_some_and(|note| note.is_missing())
-    }
-
-    /// Notes the existing paths to which a task writes, unless they are missing. Blocks.
-    pub fn note_written_paths(&self, task: &Task) {
-        for path in written_by(task).filter(|path| !self.is_missing(path)) {
-            let Ok(metadata) = std::fs::metadata(&path) else { continue };
-            let stack = task.spec.container.labels.get(STACK_LABEL).cloned();
-            let boot_id = boot_id_for(&path);
-            let note = Note { path, identity: Identity::of(&metadata), stack, boot_id };
-            let mut paths = self.shared.written_paths.lock();
-            if !paths.notes.contains(&note) {
-                paths.notes.retain(|old| old.path != note.path);
-                let excess = (paths.notes.len() + 1).saturating_sub(PATHS_MAX);
-                paths.notes.drain(..excess);
-                paths.notes.push(note);
-                paths.save();
-            }
-        }
-    }
-
-    /// Gives up the data of a missing path, so that the next task starts on a new one. Blocks.
-    pub fn abandon_path(&self, path: &str) -> Result<(), Error> {
-        let path = clean_path(path);
-        if !self.is_missing(&path) {
-            return Err(Error::RefusedPath { path, reason: "no task waits for it".to_owned() });
-        }
-        self.forget_paths(|note| note.path == path);
-        Ok(())
-    }
-
-    /// Lets a stack whose data was given up start on new paths. Blocks.
-    pub(crate) fn forget_paths_of(&self, stack: &str) {
-        self.forget_paths(|note| note.stack.as_deref() == Some(stack));
-    }
-
-    fn forget_paths(&self, is_selected: impl Fn(&Note) -> bool) {
-        let mut paths = self.shared.written_paths.lock();
-        paths.notes.retain(|note| !is_selected(note));
-        paths.save();
-    }
-
-    /// The mount points of network file systems, except those of volumes. Blocks.
-    pub fn shared_paths(&self) -> Vec<String> {
-        const POINTS_MAX: usize = 64;
-        const TYPES: [&str; 9] =
-            ["nfs", "nfs4", "cifs", "smb3", "ceph", "gfs2", "ocfs2", "lustre", "beegfs"];
-        const PROGRAMS: [&str; 8] =
-            ["ceph-fuse", "glusterfs", "juicefs", "mfs", "rclone", "s3fs", "seaweedfs", "sshfs"];
-        let is_shared = |kind: &str| match kind.strip_prefix("fuse.") {
-            Some(program) => PROGRAMS.contains(&program),
-            None => TYPES.contains(&kind),
-        };
-        let root = self.shared.directory.root();
-        let own = root.parent().unwrap_or(root);
-        // If the table is unreadable, each path ties its tasks, which is safe.
-        let mut mounts =
-            this_process::mounts::read(this_process::mounts::TABLE).unwrap_or_default();
-        mounts.retain(|mount| {
-            is_shared(&mount.file_system)
-                && mount.point.parent().is_some()
-                && !mount.point.starts_with(own)
-        });
-        mounts.iter().take(POINTS_MAX).map(|mount| mount.point.display().to_string()).collect()
     }
 }

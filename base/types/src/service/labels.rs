@@ -34,8 +34,6 @@ pub const BACKUP_PATHS: &str = "swarm.backup-paths";
 pub const ACCEPT: &str = "swarm.accept";
 /// The paths in the container whose files may be lost, with commas between them.
 pub const DISPOSABLE: &str = "swarm.disposable";
-/// The copy of [`DISPOSABLE`] in the labels of the container. Only the managers set it.
-pub const DISPOSABLE_PATHS: &str = "swarm.disposable-paths";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 

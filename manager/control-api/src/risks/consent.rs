@@ -49,5 +49,7 @@ fn is_ordered(kind: RiskKind, old: Option<&Service>, new: Option<&Service>) -> b
     let returns = !is_same_work
         && to <= from
         && old.fallback().is_some_and(|working| working.task == new.spec.task);
-    returns || (scales_down && matches!(kind, RiskKind::LeftData | RiskKind::UnkeptData))
+    // The data that a service resumes without was left by its scale to 0.
+    let resumes = from == Some(0) && is_same_work && kind == RiskKind::LeftData;
+    returns || resumes || (scales_down && matches!(kind, RiskKind::LeftData | RiskKind::UnkeptData))
 }

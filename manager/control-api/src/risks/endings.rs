@@ -163,9 +163,7 @@ fn without_worker(state: &State, service: &Service, promoted: &Node) -> Option<R
          may not use managers"
     );
     let client = state.deployers_of(service).next().map_or("CLIENT", |client| &client.name);
-    let remedy = format!(
-        "run `swarmctl client update --allow managers {client}`, and deploy its stack again"
-    );
+    let remedy = format!("run `swarmctl client update --allow managers {client}` first");
     Some(Risk::new(RiskKind::NoNode, name, &hostname, problem, &remedy))
 }
 

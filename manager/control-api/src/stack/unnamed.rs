@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use types::ServiceSpec;
+use types::container_spec::DISPOSABLE_PATHS;
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::CONFINED_LABEL;
-use types::service::labels::{BACKUP, BACKUP_IF_UNNAMED, DISPOSABLE, DISPOSABLE_PATHS};
+use types::service::labels::{BACKUP, BACKUP_IF_UNNAMED, DISPOSABLE};
 use types::stack::STACK_LABEL;
 use types::stack::volumes::{Derived, FROM_IMAGE_LABEL, unnamed_volume};
 use types::update::UpdateOrder;

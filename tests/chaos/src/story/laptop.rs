@@ -49,6 +49,10 @@ impl Laptop {
         self.is_aborted.load(Ordering::Relaxed)
     }
 
+    pub(super) fn script_bytes(&self) -> usize {
+        self.script.len()
+    }
+
     /// Adds a line to the script without running it.
     pub(super) fn note(&mut self, line: &str) {
         self.script += &format!("{line}\n");

@@ -71,6 +71,7 @@ pub(super) enum Verb {
     Plan,
     Change,
     Fail,
+    Refuse,
     Until,
     Follow,
     Save,
@@ -190,6 +191,7 @@ impl Table {
             "plan" => add(Verb::Plan),
             "change" => add(Verb::Change),
             "fail" => add(Verb::Fail),
+            "refuse" => add(Verb::Refuse),
             "until" => add(Verb::Until),
             "follow" => add(Verb::Follow),
             "save" => add(Verb::Save),
@@ -215,6 +217,11 @@ impl Table {
     fn selected(&self, settings: Settings) -> impl Iterator<Item = &Setting> {
         let all = self.settings.iter().enumerate();
         all.filter(move |(index, _)| settings & 1 << index != 0).map(|(_, setting)| setting)
+    }
+
+    /// Whether a step begins a setting that outlasts deployments.
+    pub(super) fn adds_setting(&self, step: &Step, settings: Settings) -> bool {
+        step.begins & !settings & !self.transient != 0
     }
 
     pub(super) fn names(&self, settings: Settings) -> Vec<&str> {

@@ -90,7 +90,10 @@ impl<'a> Team<'a> {
         self.laptop.note(&format!("\n# {}", step.name));
         self.price = self.table.price(step, settings);
         self.printed.clear();
-        let result = self.take_and_check(step);
+        let mut result = self.take_and_check(step);
+        if result.is_ok() && self.table.adds_setting(step, settings) {
+            result = self.survive_crash();
+        }
         let now = self.epoch.elapsed();
         self.earlier_findings.extend(self.price.finds.iter().map(|text| (now, text.clone())));
         self.report(WORKS, result.as_ref().err().map(|error| format!("{error:#}")));
@@ -98,6 +101,16 @@ impl<'a> Team<'a> {
             violations: std::mem::take(&mut self.violations),
             can_continue: result.is_ok(),
         }
+    }
+
+    /// Kills a task, because some harm of a setting only shows at the next start.
+    fn survive_crash(&mut self) -> Result<()> {
+        self.succeed("crash_task")?;
+        self.wait(CONDITION_TIME, Self::check_site).context("the site fails after a crash")?;
+        self.check_data()?;
+        self.checked_requests = self.visitors.visits.lock().requests.len();
+        self.price.finds.extend(["requests to www.example.com", "forum_report"].map(str::to_owned));
+        Ok(())
     }
 
     /// Waits until the site works, and excuses all that has happened before.
@@ -174,6 +187,16 @@ impl<'a> Team<'a> {
                 self.check_history(command, &finished)?;
                 self.follow(error_of(&finished))
             }
+            Verb::Refuse => {
+                let before = self.tasks("all_tasks")?;
+                let finished = self.laptop.enter(command)?;
+                ensure!(risk_kinds(&finished).is_some(), "`{command}` was not refused");
+                self.printed += &finished.text();
+                let after = self.tasks("all_tasks")?;
+                let added = judge::missing(&after, &before);
+                ensure!(added.is_empty(), "the refused `{command}` has created tasks of {added:?}");
+                Ok(())
+            }
             Verb::Follow => {
                 let output = self.succeed(command)?.output;
                 self.follow(&output)
@@ -188,7 +211,8 @@ impl<'a> Team<'a> {
         }
     }
 
-    /// Runs a command, and answers its question. Without a terminal, that is an error about `--yes`.
+    /// Runs a command, and answers its question. Without a terminal, that is an error about
+    /// `--yes` or `--accept`.
     fn enter(&mut self, command: &str) -> Result<Finished> {
         let mut finished = self.laptop.enter(command)?;
         if is_question(&finished)
@@ -201,7 +225,9 @@ impl<'a> Team<'a> {
         if is_question(&finished) {
             let reasons = judge::alarms(&finished.errors, &self.price.warns).join("\n");
             self.report(QUIET, [format!("`{command}` asks: {reasons}")]);
-            finished = self.laptop.enter(&format!("{command} --yes"))?;
+            let answer = risk_kinds(&finished)
+                .map_or("--yes".to_owned(), |kinds| format!("--accept {kinds}"));
+            finished = self.laptop.enter(&format!("{command} {answer}"))?;
         }
         self.printed += &finished.text();
         Ok(finished)
@@ -223,6 +249,12 @@ impl<'a> Team<'a> {
         let plan = (verb != Verb::Twice).then(|| self.succeed(&format!("{command} --plan")));
         let plan = plan.transpose()?;
         let before = self.running_tasks()?;
+        if verb != Verb::Plan {
+            // The moment depends on the length of the script, and so only on the seed.
+            let tenths = self.laptop.script_bytes() % 20;
+            let killed = format!("kill_after {}.{} {}", tenths / 10, tenths % 10, quoted(command));
+            self.printed += &self.laptop.enter(&killed)?.text();
+        }
         let finished = self.succeed(command)?;
         let after = self.running_tasks()?;
         let untrue = plan.and_then(|plan| judge::plan(&plan.output, &before, &after, &self.price));
@@ -367,13 +399,24 @@ impl<'a> Team<'a> {
     }
 }
 
+fn quoted(command: &str) -> String {
+    format!("'{}'", command.replace('\'', r"'\''"))
+}
+
 /// The message of a failed command, without the warnings and the progress before it.
 fn error_of(finished: &Finished) -> &str {
     finished.errors.split_once("\nerror: ").map_or(&finished.errors, |(_, error)| error)
 }
 
 fn is_question(finished: &Finished) -> bool {
-    finished.code != 0 && finished.errors.lines().last().is_some_and(|line| line.contains("--yes"))
+    let last = finished.errors.lines().last().filter(|_| finished.code != 0);
+    last.is_some_and(|line| line.contains("--yes")) || risk_kinds(finished).is_some()
+}
+
+/// The kinds of risks for which a command was refused.
+fn risk_kinds(finished: &Finished) -> Option<&str> {
+    let last = finished.errors.lines().last().filter(|_| finished.code != 0)?;
+    last.rsplit_once("--accept ").map(|(_, kinds)| kinds)
 }
 
 fn ensure_success(command: &str, finished: &Finished) -> Result<()> {

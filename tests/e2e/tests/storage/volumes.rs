@@ -3,6 +3,7 @@
 mod moves;
 mod owners;
 mod slow;
+mod sources;
 
 use anyhow::{Context as _, ensure};
 use harness::image::ImageRecipe;

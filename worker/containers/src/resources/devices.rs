@@ -57,7 +57,8 @@ async fn check_paths(shared: &Arc<Shared>, task: &Arc<Task>) -> Result<(), Error
     if data_binds(&task.spec.container).next().is_none() {
         return Ok(());
     }
-    let (volumes, own) = (shared.volumes.clone(), Arc::clone(task));
+    let volumes = shared.volumes.clone();
+    let own = Arc::clone(task);
     let Some(path) = blocking(move || volumes.missing_path_of(&own)).await else { return Ok(()) };
     let node = task.node_id.map_or_else(|| "NODE".to_owned(), |id| id.to_string());
     Err(Error::Temporary(format!(

@@ -123,8 +123,9 @@ impl VolumeStore {
             });
         }
         if deployer.is_none() {
-            let (store, stack) = (self.clone(), stack.to_owned());
-            blocking(move || store.forget_paths_of(&stack)).await;
+            let store = self.clone();
+            let stack = stack.to_owned();
+            blocking(move || store.shared.written_paths.lock().forget_stack(&stack)).await;
         }
         results
     }

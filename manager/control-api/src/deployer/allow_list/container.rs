@@ -96,7 +96,7 @@ impl AllowList<'_> {
             SEND_LABEL,
             PENDING_BUILD_LABEL,
             BLOCKED_LABEL,
-            types::service::labels::DISPOSABLE_PATHS,
+            types::container_spec::DISPOSABLE_PATHS,
         ];
         known.extend(labels.keys().map(String::as_str).filter(|key| {
             let volume = key.strip_prefix(FILES_LABEL_PREFIX).and_then(Derived::of);

@@ -49,7 +49,7 @@ pub(crate) type Cli = Program<Command>;
 Exit codes: 0 success, 1 daemon or cluster error, 2 usage error, 130 interrupted"
 )]
 pub(crate) struct Program<C: Subcommand> {
-    /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST]
+    /// Daemon at unix:///PATH or ssh://HOST [env: SWARM_HOST]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
     /// Use another context [env: SWARM_CONTEXT]
@@ -59,7 +59,7 @@ pub(crate) struct Program<C: Subcommand> {
     /// Read even without a leader; the answer can be outdated
     #[arg(long, global = true, display_order = 900)]
     stale: bool,
-    /// Take a risk that the managers have refused, such as left-data
+    /// Take a refused risk, such as left-data
     #[arg(long, global = true, display_order = 900, value_name = "KIND", value_delimiter = ',')]
     accept: Vec<RiskKind>,
     #[command(subcommand)]

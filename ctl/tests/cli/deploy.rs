@@ -93,17 +93,21 @@ fn conflict_with_a_former_name_has_its_own_remedy() {
 }
 
 #[test]
-fn risk_needs_consent_except_in_a_first_deployment() {
+fn each_risk_needs_consent_by_its_kind() {
     let shop = Shop::new("volumes: ['${VOLUME:-old}:/data']");
     ok(&shop.daemon, "service create -d --name writer --mount source=shop_old,target=/d web:1");
-    shop.prints("deploy", "volume shop_old");
+    assert!(shop.exits(FAILURE, "deploy").contains("--accept second-writer"));
+    shop.prints("deploy --accept second-writer", "volume shop_old");
     ok(&shop.daemon, "service rm writer");
     shop.write("new.env", "VOLUME=new");
     shop.prints("deploy --env-file new.env --plan", "volume shop_old");
-    let refusal = shop.exits(FAILURE, "deploy --env-file new.env");
-    assert!(refusal.contains("volume shop_old") && refusal.contains("--yes"), "{refusal}");
+    let refusal = shop.exits(FAILURE, "deploy --env-file new.env --yes --accept second-writer");
+    assert!(
+        refusal.contains("volume shop_old") && refusal.contains("--accept left-data"),
+        "{refusal}"
+    );
     shop.prints("deploy", "Stack shop is up to date");
-    shop.prints("deploy --env-file new.env --yes", "Updating service shop_web");
+    shop.prints("deploy --env-file new.env --accept left-data", "Updating service shop_web");
     shop.prints("stack deploy", "Updating service shop_web");
 }
 

@@ -25,6 +25,10 @@ pub(crate) fn route_options(data: &[u8]) {
 pub(crate) fn password_file(data: &[u8]) {
     let parsed = passwords::parse(data);
     let text = types::text_file::decode(data);
+    // Decoding has turned invalid bytes, which the parser refuses, into a valid character.
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return;
+    }
     let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let converted = passwords::parse(from_windows.as_bytes());
     assert_eq!(parsed.is_ok(), converted.is_ok());

@@ -60,6 +60,7 @@ impl VolumeStore {
     /// Ends all ownership, because the node is in no swarm. Prunes still keep the data. Blocks.
     pub fn clear_owners(&self) {
         self.shared.lock().is_without_swarm = true;
+        self.shared.lock().listed.clear();
         let names: Vec<String> = self.shared.lock().volumes.keys().cloned().collect();
         for name in names {
             self.change_owners(&name, |record| Some(record.without_swarm()));

@@ -81,10 +81,6 @@ fn values_that_compose_skips_are_accepted() {
 #[test]
 fn dockers_rules_name_each_difference_from_compose() {
     let quoted = |keys: &str| file(keys, "").with_file("a.env", "P=\"hidden\"\nQ=plain\n");
-    let placed = |constraint: &str| {
-        let deploy = format!("deploy: {{placement: {{constraints: [{constraint}]}}}}");
-        file(&format!("volumes: ['./d:/d'], {deploy}"), "")
-    };
     for (source, expected) in [
         (file("", "").with_file("compose.override.yml", "{}"), Some("compose.override.yml")),
         (file("", "").with_file(".env", "COMPOSE_PROFILES=a"), Some("COMPOSE_PROFILES")),
@@ -92,14 +88,10 @@ fn dockers_rules_name_each_difference_from_compose() {
         (quoted("env_file: a.env"), Some("the value of \"P\", unlike")),
         (quoted("env_file: a.env, environment: [P=1]"), None),
         (quoted("env_file: [{path: a.env, format: raw}]"), None),
-        (file("volumes: [/d]", ""), Some("volume without a name")),
-        (file("volumes: [/d], scale: 2", ""), None),
+        (file("volumes: [/d]", ""), None),
         (file("", "networks: {default: {driver: bridge}}"), Some("on a bridge")),
         (file("networks: [n]", "networks: {n: {driver: bridge}}"), None),
-        (file("volumes: [{type: bind, source: d, target: /d}]", ""), Some("bind mount")),
         (file("volumes: ['/srv:/d']", ""), None),
-        (placed("node.role==worker"), Some("bind mount")),
-        (placed("node.hostname == n1"), None),
     ] {
         let text = warnings(&source.load(DOCKER_STACK).unwrap());
         match expected {

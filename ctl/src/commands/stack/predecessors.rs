@@ -171,16 +171,21 @@ fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Ris
         [] => container.name.clone(),
         mounts => format!("{} (with {})", container.name, mounts.join(", ")),
     }));
-    let mut states = own.map(Container::state);
-    let effect = if states
-        .any(|state| matches!(state, State::Running | State::Paused | State::Restarting))
-    {
+    // The stack takes over the named volumes of a stopped project.
+    let has_own_data = own.clone().flat_map(|container| &container.mounts).any(|source| {
+        source.starts_with('/')
+            || (source.len() == 64 && source.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    });
+    let is_running = own
+        .map(Container::state)
+        .any(|state| matches!(state, State::Running | State::Paused | State::Restarting));
+    let effect = if is_running {
         "they keep their ports, and the stack gets neither their later writes to the project's \
          paths nor their unnamed volumes"
     } else {
         "the stack does not get their unnamed volumes"
     };
-    (!names.is_empty()).then(|| Risk {
+    (is_running || has_own_data).then(|| Risk {
         kind: RiskKind::LeftData,
         service: String::new(),
         subject: stack.to_owned(),

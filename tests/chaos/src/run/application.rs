@@ -80,7 +80,8 @@ impl Deployment {
 
 fn deploy_command(cluster: &Cluster) -> String {
     let dir = cluster.dir.display();
-    format!("stack deploy shop --resolve-image changed -c {dir}/shop.yaml")
+    // The clients use both the published port and the route.
+    format!("stack deploy shop --accept unprotected --resolve-image changed -c {dir}/shop.yaml")
 }
 
 /// Whether a volume has data that must survive the run.

@@ -85,7 +85,7 @@ fn slot_keeps_its_address_through_an_update_a_move_and_scaling() {
     assert_eq!(moved.node, target);
     wait_resolved(address, &moved);
 
-    lab.node(0).run("service scale shop_db=2");
+    lab.node(0).run("service scale --accept second-writer shop_db=2");
     wait_resolved(virtual_ip, &moved);
     lab.node(0).run("service scale shop_db=1");
     wait_resolved(address, &moved);

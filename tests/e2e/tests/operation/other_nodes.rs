@@ -124,5 +124,8 @@ pub(super) fn check_lost_node(lab: &mut Lab) {
         "{states}"
     );
     let removed = manager.finish("node rm --force n4", "");
-    assert!(removed.errors.contains("volume data of this node is given up"), "{removed:#?}");
+    assert!(
+        removed.errors.contains("tasks keep waiting for volume data of node n4"),
+        "{removed:#?}"
+    );
 }

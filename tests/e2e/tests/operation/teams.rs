@@ -149,6 +149,6 @@ fn check_refusals(lab: &Lab, shop: &Laptop) {
         "services.web.volumes: a deployer cannot use bind mounts",
     );
     shop.write("compose.yaml", &COMPOSE.replace("${VOLUME:-data}", "x_data"));
-    shop.run("stack deploy --no-build");
+    shop.run("stack deploy --no-build --accept left-data");
     lab.node(0).wait_task_error("shop_web", "is not a plain volume of stack shop");
 }

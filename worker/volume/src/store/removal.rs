@@ -17,9 +17,9 @@ use crate::{Error, Removed, Volume, VolumeRequest};
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long the removal of a stack's volumes waits for the leader to report that they have no owner.
 const OWNERS_WAIT_MAX: Duration = Duration::from_secs(15);
-/// How long the removal of a service's volume waits until the managers know of it.
+/// How long the removal of a volume waits until the managers know of it.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
-const RELEASE_POLL: Duration = Duration::from_millis(20);
+const RELEASE_POLL: Duration = Duration::from_millis(5);
 
 impl State {
     /// Fails if a container needs a volume. The ended tasks of a slot that has moved to another
@@ -160,9 +160,10 @@ impl VolumeStore {
     /// If there is none with this name, a task uses it, or it cannot be removed.
     pub async fn remove(&self, name: &str) -> Result<Removed, Error> {
         let removed = self.remove_unless(name, |_volume| false, Intent::GiveUp).await?;
-        // Until the managers know, they would send the next task here instead of to another copy.
+        // Until the managers know, they would send the next task here instead of to another copy,
+        // and refuse a new service that leaves the volume behind.
         let deadline = tokio::time::Instant::now() + REPORT_WAIT_MAX;
-        let is_listed = || removed.holder.is_some() && self.shared.lock().listed.contains(name);
+        let is_listed = || self.shared.lock().listed.contains(name);
         while is_listed() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(RELEASE_POLL).await;
         }

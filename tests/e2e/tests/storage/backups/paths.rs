@@ -43,7 +43,7 @@ fn path_returns_for_all_its_users_and_after_the_loss_of_its_node() {
     let report = manager.finish("backup run db", "").errors;
     assert!(report.contains(&format!("{dir}/data (")), "{report}");
     assert!(report.contains("has the swarm's own state"), "{report}");
-    manager.run("service update -q --update-monitor 0s --mount-rm /link db");
+    manager.run("service update -q --update-monitor 0s --accept left-data --mount-rm /link db");
 
     shell(manager, "echo later | tee /data/row > /single");
     manager.refuses("service restore db", "--yes to replace");

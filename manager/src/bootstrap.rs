@@ -70,6 +70,7 @@ impl InitialState {
             id: ClusterId::generate(&mut system.random()),
             meta: Meta::default(),
             feature_level: PREVIOUS_LEVEL,
+            is_settled: true,
             spec,
             root_ca: RootCaState {
                 cert_pem,

@@ -32,6 +32,7 @@ mod parts;
 mod plan_spans;
 mod proposer;
 mod restore;
+mod stack_stopper;
 mod state_machine;
 mod status;
 mod task_ends;

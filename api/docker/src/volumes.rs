@@ -3,6 +3,7 @@
 use http::StatusCode;
 use serde_json::json;
 use worker_api::ErrorKind;
+use worker_api::volumes::IfTrashIsFull;
 
 use crate::Error;
 use crate::refused::{self, NO_CLUSTER_VOLUMES, Refused};
@@ -37,9 +38,11 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 pub(crate) async fn remove(request: Request) -> Answer {
     let name = request.key();
     crate::compose::check_removal(&request, name)?;
-    match request.api.machine.volumes.remove(name).await {
+    let is_forced = request.query.flag("force");
+    let if_full = if is_forced { IfTrashIsFull::Delete } else { IfTrashIsFull::Refuse };
+    match request.api.machine.volumes.remove(name, if_full).await {
         // With `force`, a missing volume is no error.
-        Err(cause) if cause.kind == ErrorKind::NotFound && request.query.flag("force") => {}
+        Err(cause) if cause.kind == ErrorKind::NotFound && is_forced => {}
         Err(cause) => return Err(docker_error(name, cause)),
         // Docker's answer has no body that could carry the warning.
         Ok(removed) => {

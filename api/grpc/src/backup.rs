@@ -9,15 +9,26 @@ use crate::volume_move::unless_empty;
 
 pub(crate) async fn list(
     api: &ControlApi,
-    _: wire::ListBackupsRequest,
+    request: wire::ListBackupsRequest,
 ) -> Result<wire::ListBackupsResponse, Error> {
     let list = api.list_backups();
+    let unnamed = if request.with_unnamed { api.unnamed_data() } else { vec![] };
     Ok(wire::ListBackupsResponse {
         address: list.address,
         backups: list.backups.iter().map(Into::into).collect(),
         unsaved_services: list.unsaved_services,
         is_drill: list.is_drill,
+        saves_all: list.saves_all,
+        unnamed: unnamed.iter().map(Into::into).collect(),
     })
+}
+
+pub(crate) async fn finish_upgrade(
+    api: &ControlApi,
+    _: wire::FinishUpgradeRequest,
+) -> Result<wire::FinishUpgradeResponse, Error> {
+    api.finish_upgrade().await?;
+    Ok(wire::FinishUpgradeResponse {})
 }
 
 pub(crate) async fn run(

@@ -188,6 +188,7 @@ control_service! {
         move_stack(MoveStackRequest) -> MoveStackResponse = stack::move_to_node;
         move_volume(MoveVolumeRequest) -> MoveVolumeResponse = volume_move::start_or_cancel;
         get_volume_move(GetVolumeMoveRequest) -> GetVolumeMoveResponse = volume_move::get;
+        finish_upgrade(FinishUpgradeRequest) -> FinishUpgradeResponse = backup::finish_upgrade;
         list_backups(ListBackupsRequest) -> ListBackupsResponse = backup::list;
         run_backup(RunBackupRequest) -> RunBackupResponse = backup::run;
         restore_service(RestoreServiceRequest) -> RestoreServiceResponse = backup::restore;

@@ -2,7 +2,7 @@
 
 use control_api::{
     ControlApi, DeployStack, Error, Invalid, ObjectProblem, OutdatedImage, ResolveImages,
-    ReturnData, RollbackGoal,
+    ReturnData, RollbackGoal, SavingRequest,
 };
 use proto::control as wire;
 use proto::control::list_deployments_request::Of;
@@ -42,7 +42,11 @@ pub(crate) async fn deploy(
         credentials: request.credentials,
         store_credentials: request.store_credentials,
         changes_rules: request.changes_rules,
-        stops_for_saving: request.stops_for_saving,
+        saving: SavingRequest {
+            stops: request.stops_for_saving,
+            saved: request.saved.map(TryInto::try_into).transpose().map_err(malformed)?,
+            overwrites_data: request.overwrites_data,
+        },
         kept_images: request.kept_images.into_iter().collect(),
         node: request.node,
         survey: request.survey.unwrap_or_default().try_into().map_err(malformed)?,
@@ -125,15 +129,11 @@ pub(crate) async fn roll_back_data(
     api: &ControlApi,
     request: wire::RollbackStackDataRequest,
 ) -> Result<wire::RollbackStackDataResponse, Error> {
-    let wire::RollbackStackDataRequest { name, dry_run, to, present, volumes, starts } = request;
-    let rollback = if starts && !dry_run {
-        api.start_after_data(&name, present).await?
-    } else {
-        let decoded = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
-        let volumes = decoded.map_err(malformed)?;
-        api.stop_for_data(ReturnData { stack: name, to, dry_run, present, volumes }).await?
-    };
-    Ok((&rollback).into())
+    let wire::RollbackStackDataRequest { name, dry_run, to, present, volumes, attempt } = request;
+    let decoded = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
+    let volumes = decoded.map_err(malformed)?;
+    let request = ReturnData { stack: name, to, dry_run, attempt, present, volumes };
+    Ok((&Box::pin(api.return_data(request)).await?).into())
 }
 
 pub(crate) async fn move_to_node(

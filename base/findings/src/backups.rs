@@ -8,8 +8,7 @@ use proto::convert::ServiceView;
 use syntax::human;
 use types::backup::{BackupList, BackupView, DAY, SWARM_RECORD, SavedPath};
 use types::finding::{Check, Finding};
-use types::service::labels::BACKUP;
-use types::stack::STACK_LABEL;
+use types::service::labels::{BACKUP, UNSAVED};
 use types::{Node, Timestamp};
 
 use crate::{NamedFinding, Subject};
@@ -50,6 +49,12 @@ pub(crate) fn findings(
             Finding::warning(Check::Backup, problem, remedy),
         ));
     }
+    if !list.address.is_empty() && !list.saves_all {
+        let problem =
+            "its upgrade is not finished, so backups only have the data that a label names";
+        let finding = Finding::warning(Check::Backup, problem, "run `swarmctl upgrade --finish`");
+        found.push((Subject::Swarm, finding));
+    }
     found.extend(unsaved(list, services));
     found
 }
@@ -60,36 +65,45 @@ fn unsaved(list: &BackupList, services: &[ServiceView]) -> Vec<NamedFinding> {
     let saving = Vec::from_iter(specs.iter().filter(|spec| spec.backup().is_some()));
     let mut data: BTreeMap<&String, Vec<String>> =
         list.unsaved_services.iter().map(|name| (name, vec!["its volumes".to_owned()])).collect();
-    for spec in specs.iter().filter(|spec| spec.mode.replicas().is_some()) {
-        for path in BTreeSet::from_iter(spec.savable_paths()) {
+    for spec in specs.iter().filter(|spec| spec.mode.replicas().is_some() && !list.saves_all) {
+        for path in BTreeSet::from_iter(spec.savable_paths().filter(|path| !spec.leaves_out(path)))
+        {
             if !saving.iter().any(|other| other.accounts_for(&path)) {
                 data.entry(&spec.name).or_default().push(path);
             }
         }
     }
-    let setup = if list.address.is_empty() { "run `swarmctl backup setup`, and then " } else { "" };
+    let remedy = if list.address.is_empty() {
+        "run `swarmctl backup setup`".to_owned()
+    } else if list.saves_all {
+        format!(
+            "give a replicated service with that data the label `{BACKUP}: every=1h`, or name the \
+             mount in the label {UNSAVED}"
+        )
+    } else {
+        "run `swarmctl upgrade --finish`".to_owned()
+    };
     let to_finding = |(name, unsaved): (&String, Vec<String>)| {
-        let spec = specs.iter().find(|spec| spec.name == *name);
-        let remedy = if spec.is_some_and(|spec| spec.backup().is_some()) {
-            format!("add paths=on or exclude=PATH to its label {BACKUP}")
-        } else if spec.is_some_and(|spec| spec.labels.contains_key(STACK_LABEL)) {
-            // The next deployment of a stack would undo the flag.
-            format!("{setup}deploy it with `{BACKUP}: every=1h` in deploy.labels")
-        } else {
-            format!("{setup}run `swarmctl service update --backup every=1h {name}`")
-        };
         let is_plural = unsaved.len() > 1 || list.unsaved_services.contains(name);
         let verb = if is_plural { "have" } else { "has" };
         let problem = format!("{} {verb} no backup", unsaved.join(" and "));
-        (Subject::Service(name.clone()), Finding::warning(Check::Backup, problem, remedy))
+        (Subject::Service(name.clone()), Finding::warning(Check::Backup, problem, &remedy))
     };
     data.into_iter().map(to_finding).collect()
 }
 
 fn refused_paths(view: &BackupView) -> impl Iterator<Item = Finding> {
-    view.record.result.paths.iter().filter_map(|SavedPath { path, refusal, .. }| {
+    view.record.result.paths.iter().filter_map(|found| {
+        let SavedPath { path, refusal, .. } = found;
         let problem = format!("its backups omit {path}: {}", refusal.as_ref()?);
-        let remedy = format!("mount another path, or add exclude={path} to the label {BACKUP}");
+        let remedy = if found.is_waiting() {
+            format!(
+                "save it with the label `{BACKUP}: every=1h,paths=on`, or name its mount in the label \
+                 {UNSAVED}"
+            )
+        } else {
+            format!("mount another path, or name its mount in the label {UNSAVED}")
+        };
         Some(Finding::warning(Check::Backup, problem, remedy))
     })
 }
@@ -254,8 +268,7 @@ mod tests {
             late.remedy.contains("service restore db") && unsaved.remedy.contains("backup setup")
         );
 
-        let labels = [(STACK_LABEL.to_owned(), "shop".to_owned())].into();
-        let spec = types::ServiceSpec { name: "files".to_owned(), labels, ..Default::default() };
+        let spec = types::ServiceSpec { name: "files".to_owned(), ..Default::default() };
         let member = ServiceView {
             service: types::Service::new(types::ServiceId::MIN, spec),
             running_tasks: 1,
@@ -266,14 +279,12 @@ mod tests {
             needs_managers: None,
         };
         let mut members = [member];
-        let [_, (_, in_stack)] = findings(&list, &members, &[], now).try_into().unwrap();
-        assert!(unsaved.remedy.contains("--backup") && in_stack.remedy.contains("deploy.labels"));
 
         let bind = Mount { kind: MountKind::Bind, source: "/srv".into(), ..Mount::default() };
         std::sync::Arc::make_mut(&mut members[0].service.spec.task).container.mounts = vec![bind];
         for (label, expected) in [
-            ("", Some("deploy.labels")),
-            ("every=1h", Some("paths=on")),
+            ("", Some("backup setup")),
+            ("every=1h", Some("backup setup")),
             ("every=1h,paths=on", None),
             ("every=1h,exclude=/srv", None),
         ] {

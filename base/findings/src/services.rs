@@ -106,13 +106,13 @@ pub fn release(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Opti
     }
 }
 
-/// The client of a rollback with data starts the services again, unless it is interrupted.
 fn stopped(service: &Service) -> Option<Finding> {
     let stack = service.spec.labels.get(STACK_LABEL).filter(|_| service.is_stopped)?;
     let problem = format!("stack {stack} is stopped for a return of its data");
-    let remedy =
-        format!("if no command is at work, finish it with `swarmctl rollback --data {stack}`");
-    Some(Finding::error(Check::Tasks, problem, remedy))
+    let remedy = format!(
+        "it starts when its tasks have ended; `swarmctl rollback --data {stack}` waits for that"
+    );
+    Some(Finding::error(Check::Volumes, problem, remedy))
 }
 
 /// Explains why too few tasks run. Without a task error this is only a warning, because tasks are

@@ -45,6 +45,12 @@ pub(crate) fn findings(
             Finding::warning(Check::Volumes, &risk.problem, &risk.remedy),
         )
     }));
+    found.extend(list.failed_returns.iter().map(|(stack, error)| {
+        let problem =
+            format!("the return of its data has failed, and has changed nothing: {error}");
+        let remedy = format!("remove the cause, and repeat `swarmctl rollback --data {stack}`");
+        (Subject::Stack(stack.clone()), Finding::warning(Check::Volumes, problem, remedy))
+    }));
     found
 }
 
@@ -234,8 +240,10 @@ mod tests {
             if first.contains("down") {
                 nodes[0].status.state = NodeState::Down;
             }
-            let list =
-                SwarmVolumes { volumes: vec![copy(1, first), copy(2, second)], risks: vec![] };
+            let list = SwarmVolumes {
+                volumes: vec![copy(1, first), copy(2, second)],
+                ..SwarmVolumes::default()
+            };
             let found = findings(&list, &services, &nodes);
             assert_eq!(found.len(), usize::from(!expected.is_empty()), "{first}, {second}");
             assert!(

@@ -49,6 +49,9 @@ pub struct Backups {
     pub is_drill: bool,
     /// Whether restore tests only run on request.
     pub skips_tests: bool,
+    /// Whether the data that no label names is saved too. An upgraded swarm gets this from
+    /// `swarmctl upgrade --finish`.
+    pub saves_all: bool,
 }
 
 impl Backups {
@@ -233,7 +236,7 @@ pub struct BackupResult {
     pub disk_bytes: u64,
     /// The size up to which their second copy fits on the disk; 0 without a limit.
     pub disk_bytes_max: u64,
-    /// The absolute paths, as the last attempt has found them at its beginning.
+    /// The absolute paths and the waiting volumes, as the last attempt has found them.
     pub paths: Vec<SavedPath>,
 }
 
@@ -278,10 +281,12 @@ pub struct BackupOrder {
     pub release: Release,
     /// The absolute paths that are saved with the volumes.
     pub paths: BTreeSet<String>,
+    /// The volumes and paths that no user has named and no backup has had. A large one waits.
+    pub unnamed: BTreeSet<String>,
 }
 
-/// The part of a volume move whose data comes from a snapshot instead of from the source node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The part of a volume move whose data comes from a snapshot or a trash instead of from the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restore {
     pub subject: Subject,
     /// The name of the service, and without an `origin` also that of the repository.
@@ -299,9 +304,17 @@ pub struct Restore {
     pub migrations: Vec<String>,
     /// The absolute paths that the target replaces. With these, `volumes` can be empty.
     pub paths: BTreeSet<String>,
+    /// Set in a return of a stack's data. With entries of a trash, there is no subject.
+    pub stack_return: Option<crate::deployment::ReturnOrder>,
 }
 
 impl Restore {
+    /// The node whose trash has the data. `None` if it comes from a snapshot.
+    #[must_use]
+    pub fn trash_node(&self) -> Option<crate::NodeId> {
+        self.stack_return.as_ref()?.trash_node()
+    }
+
     /// The name that a volume has in the snapshot.
     #[must_use]
     pub fn saved_name<'a>(&'a self, volume: &'a str) -> &'a str {
@@ -326,9 +339,10 @@ pub struct RestoredVolume {
 }
 
 /// Decides when the restored copy becomes the valid one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestoreKind {
     /// After the source has reported that the tasks have ended.
+    #[default]
     Replace,
     /// Also without the source: a user has confirmed that it is switched off.
     SwitchedOff,
@@ -348,6 +362,8 @@ pub struct BackupList {
     pub unsaved_services: Vec<String>,
     /// See [`Backups::is_drill`].
     pub is_drill: bool,
+    /// See [`Backups::saves_all`].
+    pub saves_all: bool,
 }
 
 /// A record as users see it.

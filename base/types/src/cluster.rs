@@ -40,6 +40,9 @@ pub struct Cluster {
     pub content_key: SecretBytes,
     /// The highest level of features that the cluster can use: see [`crate::feature_level`].
     pub feature_level: u32,
+    /// Whether it has no way back to the previous release, because this one has created it, or has
+    /// finished its upgrade.
+    pub is_settled: bool,
     /// Multiplies the timeouts of Raft on slow networks. It is 0, which means 1, until it is set.
     pub timeout_factor: u32,
     /// Volumes of removed nodes, until a user accepts their loss with `swarmctl node abandon`.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
-use crate::image::ImageName;
+use crate::image::{ImageName, Reference};
 use crate::secret::{ConfigReference, SecretReference};
 use crate::text::Text;
 
@@ -126,6 +126,26 @@ impl ContainerSpec {
             return false;
         };
         paths.split(',').any(|path| clean_path(path.trim()) == clean_path(target))
+    }
+
+    /// Whether both have the same entrypoint, and images that differ at most in their tags.
+    #[must_use]
+    pub fn has_same_entrypoint(&self, other: &Self) -> bool {
+        let [ours, theirs] =
+            [self, other].map(|spec| spec.image.reference().map(Reference::familiar_name));
+        (self.image == other.image || (ours.is_some() && ours == theirs))
+            && self.command == other.command
+    }
+
+    /// The arguments before the first option. A shell keeps all, because its option has the real
+    /// command.
+    #[must_use]
+    pub fn words(&self) -> &[String] {
+        let program = self.args.first().and_then(|path| path.rsplit('/').next());
+        if matches!(program, Some("sh" | "ash" | "bash" | "busybox")) {
+            return &self.args;
+        }
+        self.args.split(|word| word.starts_with('-')).next().unwrap_or(&self.args)
     }
 
     /// The mount at exactly this path of the container.

@@ -13,7 +13,7 @@ mod returned;
 mod table;
 pub mod verdict;
 
-pub use self::returned::{DataReturn, ReturnedVolume};
+pub use self::returned::{DataReturn, ReturnOrder, ReturnedVolume, Saving};
 pub use self::table::{Effect, Event, Phase, TABLE};
 use crate::{ChangePlan, SecretBytes, Timestamp, Version};
 
@@ -64,6 +64,8 @@ pub struct Deployment {
     pub commit: Option<Commit>,
     /// Present for the rollback of a stack that also returns its data.
     pub data: Option<DataReturn>,
+    /// Absent for a service, and for a stack whose client has not named its copies.
+    pub saving: Option<Saving>,
 }
 
 /// The state of a Git checkout.

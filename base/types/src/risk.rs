@@ -53,13 +53,15 @@ pub enum RiskKind {
     OtherVersion,
     /// The files of another application take over a stack that is named after its directory.
     OtherProject,
+    /// A release can change data of which it has no copy.
+    Unsaved,
     /// A kind that only a newer manager knows.
     Other,
 }
 
 impl RiskKind {
     /// Each kind with its name in `--accept`.
-    pub const NAMES: [(Self, &str); 13] = [
+    pub const NAMES: [(Self, &str); 14] = [
         (Self::SecondWriter, "second-writer"),
         (Self::LeftData, "left-data"),
         (Self::UnkeptData, "unkept-data"),
@@ -72,6 +74,7 @@ impl RiskKind {
         (Self::Unprotected, "unprotected"),
         (Self::OtherVersion, "other-version"),
         (Self::OtherProject, "other-project"),
+        (Self::Unsaved, "unsaved"),
         (Self::Other, "other"),
     ];
 }

@@ -35,6 +35,7 @@ pub fn cluster() -> Cluster {
         access: Access::default(),
         content_key: SecretBytes::default(),
         feature_level: FEATURE_LEVEL,
+        is_settled: true,
     }
 }
 

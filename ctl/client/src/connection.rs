@@ -4,7 +4,7 @@ pub mod connect;
 pub mod consent;
 pub mod context;
 pub mod daemon_address;
-mod level;
+pub mod level;
 pub mod session;
 pub mod ssh;
 pub mod stale;

@@ -13,5 +13,6 @@ pub mod node_spec;
 pub mod objections;
 pub mod output;
 pub mod service_logs;
+pub mod unnamed_data;
 pub mod upload;
 pub mod version;

@@ -15,6 +15,8 @@ use yaml::{Map, Node, Value};
 use crate::context::Context;
 use crate::problem::Origin;
 
+pub(crate) const STACK_KEY: &str = "x-swarm";
+
 /// Longer values are truncated in messages.
 const QUOTED_BYTES_MAX: usize = 100;
 
@@ -344,7 +346,16 @@ impl<'a> Fields<'a> {
     /// Reports all keys that were not accessed, except for extensions, which start with `x-`.
     pub(crate) fn report_unknown_keys(self) {
         let unknown = self.map.iter().filter(|(key, _)| !self.known.contains(&key.as_str()));
-        for (key, node) in unknown.filter(|(key, _)| !key.starts_with("x-")) {
+        for (key, node) in unknown {
+            if key == STACK_KEY && has_stack_settings(node) && !self.item.context.is_local() {
+                self.item.child(key, node).error(
+                    "it only applies at the top level of the file: move it there, or use the labels \
+                     swarm.route and swarm.backup in deploy.labels",
+                );
+            }
+            if key.starts_with("x-") {
+                continue;
+            }
             let hint = match (label_for(key), closest_key(&self.known, key)) {
                 (Some(label), _) => format!(": use the label {label} in deploy.labels"),
                 (None, Some(known)) => format!(": did you mean {known:?}?"),
@@ -353,6 +364,13 @@ impl<'a> Fields<'a> {
             self.item.child(key, node).reject_unsupported(format_args!("unknown key{hint}"));
         }
     }
+}
+
+/// Whether the value of [`STACK_KEY`] has a setting, or a misspelled one. Files are free to use an extension
+/// key for something else, such as an anchor.
+pub(crate) fn has_stack_settings(value: &Node) -> bool {
+    let is_setting = |key: &String| closest_key(&["route", "backup"], key).is_some();
+    value.map().is_some_and(|map| map.iter().any(|(key, _)| is_setting(key)))
 }
 
 pub(crate) fn closest_key(known_keys: &[&'static str], key: &str) -> Option<&'static str> {

@@ -10,13 +10,13 @@ use yaml::{Map, Node, SourceFile, Tag, Value};
 use crate::context::{Context, Variables, normalize};
 use crate::dotenv::Values;
 use crate::extends::Extends;
-use crate::fields::Item;
+use crate::fields::{self, Item};
 use crate::interpolate::interpolate;
 use crate::merge::merge;
 use crate::problem::{NO_KEY_PATH, Position};
 use crate::scalar;
 use crate::source::Input;
-use crate::{content_files, stack_settings, user_path};
+use crate::{content_files, user_path};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -258,7 +258,7 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
     let Value::Map(map) = &mut document.value else { return };
     let is_read = |key: &str, node: &Node| {
         !key.starts_with("x-")
-            || (key == stack_settings::KEY && !context.is_local() && stack_settings::are_in(node))
+            || (key == fields::STACK_KEY && !context.is_local() && fields::has_stack_settings(node))
     };
     for (key, node) in map.iter_mut().filter(|(key, node)| is_read(key, node)) {
         replace_in_node(context, &lookup, node, &mut vec![key.clone()]);

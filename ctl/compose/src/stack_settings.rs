@@ -18,25 +18,15 @@ use types::route::Route;
 use types::service::labels::{self, BACKUP, BACKUP_IF_UNNAMED};
 use types::task::RestartCondition;
 use types::volume_layout::is_data_path;
-use yaml::Node;
 
 use crate::context::Context;
-use crate::fields::{Fields, Item, closest_key};
+use crate::fields::{Fields, Item, STACK_KEY, has_stack_settings};
 use crate::problem::Origin;
 use crate::project::Project;
 use crate::service::Service;
 
-pub(crate) const KEY: &str = "x-swarm";
-
 /// Proxies listen on these ports of all nodes, so a service with a route cannot publish them.
 const PROXY_PORTS: [u16; 2] = [80, 443];
-
-/// Whether the value of [`KEY`] has a setting, or a misspelled one. Files are free to use an extension
-/// key for something else, such as an anchor.
-pub(crate) fn are_in(value: &Node) -> bool {
-    let is_setting = |key: &String| closest_key(&["route", "backup"], key).is_some();
-    value.map().is_some_and(|map| map.iter().any(|(key, _)| is_setting(key)))
-}
 
 /// The setting `backup`.
 pub(crate) struct Schedule {
@@ -49,13 +39,13 @@ pub(crate) fn read(root: &mut Fields, services: &mut [Service]) -> Option<Schedu
     if root.item.context.is_local() {
         return None;
     }
-    let mut fields = root.get(KEY).filter(|item| are_in(item.node))?.fields()?;
+    let mut fields = root.get(STACK_KEY).filter(|item| has_stack_settings(item.node))?.fields()?;
     add_routes(&fields.items_or_text("route"), services);
     let schedule =
         fields.parse("backup", |text| labels::check(BACKUP, text).map(|()| text.trim().to_owned()));
     let origin = fields.item.origin();
     fields.report_unknown_keys();
-    schedule.filter(|text| !text.is_empty()).map(|text| Schedule { text, origin })
+    schedule.map(|text| Schedule { text, origin })
 }
 
 fn add_routes(items: &[Item], services: &mut [Service]) {
@@ -138,6 +128,12 @@ fn index_of(name: &str, services: &[Service]) -> Result<usize, String> {
 /// Gives the schedule to enough services that all written data is saved. Those with the most data
 /// come first, so that a snapshot has as much as possible from one moment.
 pub(crate) fn schedule_backups(context: &Context, project: &mut Project, schedule: &Schedule) {
+    if schedule.text.is_empty() {
+        for service in &mut project.services {
+            service.spec.labels.entry(BACKUP.to_owned()).or_default();
+        }
+        return;
+    }
     let specs =
         Vec::from_iter(project.services.iter().map(|service| project.service_spec(service)));
     let dependencies = specs.iter().flat_map(|spec| &spec.depends_on);
@@ -197,5 +193,6 @@ fn written_data(spec: &ServiceSpec) -> BTreeSet<String> {
             && !mount.source.is_empty()
             && mount.volume.driver_config.is_directory()
     });
-    volumes.map(|mount| mount.source.clone()).chain(spec.savable_paths()).collect()
+    let names = volumes.map(|mount| mount.source.clone()).chain(spec.savable_paths());
+    names.filter(|name| !spec.leaves_unsaved(name)).collect()
 }

@@ -239,7 +239,7 @@ impl Server {
                  bytes, a config {CONFIG_BYTES_MAX}"
             )
         })?;
-        // A time limit would leave the stack stopped.
+        // The choice of the copies can read the snapshots of a slow repository.
         let is_unlimited = action.verb == Verb::RollBackData;
         let call = self.source.backend.apply(action, content.to_bytes().into());
         if is_unlimited { call.await } else { with_timeout(call).await }

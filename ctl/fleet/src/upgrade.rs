@@ -8,6 +8,7 @@
 //! client -> node   Confirm   without it, the node installs the saved version again
 //! ```
 
+mod finish;
 mod plan;
 
 use std::time::Duration;
@@ -44,6 +45,7 @@ const ROLLBACK_NOTE: &str = "A version refuses to start in a swarm that has used
   swarmctl upgrade                           Install the release of this swarmctl
   swarmctl upgrade --release target/dist n4
   swarmctl upgrade --rollback                Undo the latest upgrade
+  swarmctl upgrade --finish                  Turn on the new defaults, for good
 
 Containers keep running. A node that is not healthy with the new version returns to its previous one
 by itself, and the upgrade stops. Repeat an interrupted command to continue it.")]
@@ -59,6 +61,12 @@ pub struct Upgrade {
     /// Install the version that the latest upgrade has replaced
     #[arg(long, conflicts_with = "release")]
     rollback: bool,
+    /// Turn on the defaults of this release, after which the previous one cannot return
+    #[arg(long, conflicts_with_all = ["release", "rollback", "nodes", "return_after"])]
+    finish: bool,
+    /// With --finish, do not ask
+    #[arg(short, long, requires = "finish")]
+    yes: bool,
     /// Time after which a node that is not healthy returns to its previous version
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_seconds)]
     return_after: u32,
@@ -75,6 +83,9 @@ fn parse_seconds(text: &str) -> Result<u32, String> {
 impl Upgrade {
     #[boxed::local_future]
     pub async fn run(self, host: &Host) -> Result<(), Error> {
+        if self.finish {
+            return finish::run(&self, &host.connect().await?).await;
+        }
         let release = if self.rollback { None } else { Some(self.release.open().await?) };
         let swarm = Swarm::open(host).await?;
         if self.plan {

@@ -9,7 +9,7 @@ mod ls;
 pub mod mv;
 pub mod paths;
 mod prune;
-mod restore;
+pub mod restore;
 mod rm;
 pub mod trash;
 mod update;

@@ -33,7 +33,7 @@ use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::service_logs;
 
-pub(crate) use restore::release::{last_snapshots_of, restore_stopped};
+pub(crate) use restore::release::last_snapshots_of;
 pub(crate) use wait::{Operation, WaitFlags};
 
 /// The subcommands of `swarmctl service`.

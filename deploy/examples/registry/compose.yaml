@@ -18,8 +18,6 @@ services:
       labels:
         # The registry can take minutes to confirm a large layer.
         swarm.route: ${REGISTRY_ROUTE:?set it to the host of the registry},port=5000,timeout=10m
-        # After `swarmctl backup setup`, replace the variable with every=1h.
-        swarm.backup: ${BACKUP:-}
 
 volumes:
   images:

@@ -33,8 +33,6 @@ services:
     configs:
       - {source: redis, target: /etc/redis.conf}
     deploy:
-      labels:
-        swarm.backup: ${BACKUP:-}
       placement:
         constraints: [node.role==worker]
 

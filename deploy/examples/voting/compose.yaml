@@ -28,8 +28,6 @@ services:
     image: ${REDIS_IMAGE:-redis:8}
     command: --appendonly yes --protected-mode no
     volumes: ["votes:/data"]
-    # After `swarmctl backup setup`, replace the variable with every=1h.
-    deploy: {labels: {swarm.backup: "${BACKUP:-}"}}
     networks: [back]
   result:
     <<: *python

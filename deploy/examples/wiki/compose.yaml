@@ -9,8 +9,6 @@ services:
     image: ${REDIS_IMAGE:-redis:8}
     command: /etc/redis.conf
     volumes: ["pages:/data"]
-    # After `swarmctl backup setup`, replace the variable with every=1h.
-    deploy: {labels: {swarm.backup: "${BACKUP:-}"}}
     secrets: [password]
     configs:
       - {source: redis, target: /etc/redis.conf, uid: "999", mode: 0400}

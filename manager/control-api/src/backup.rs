@@ -12,9 +12,13 @@ use scheduler::backups::{excludes_all, stopped_source};
 use scheduler::restore_tests::tester;
 use store::State;
 use types::backup::{
-    BackupList, BackupRecord, BackupResult, Origin, Repository, RestoreKind, RestoreTest, Subject,
+    BackupList, BackupRecord, BackupResult, Backups, Origin, Repository, RestoreKind, RestoreTest,
+    Subject,
 };
+use types::container_spec::Mount;
 use types::node::NodeState;
+use types::service::labels::BACKUP;
+use types::stack::saving::WrittenData;
 use types::volume::{can_name, is_valid_volume_name};
 use types::volume_move::VolumeMove;
 use types::{Service, ServiceId};
@@ -102,7 +106,8 @@ impl ControlApi {
         let key = self.store_key().await?;
         let sealed = store::backups::seal_destination(&key, destination).map_err(Error::Seal)?;
         self.change_cluster(|cluster| {
-            let backups = cluster.backups.get_or_insert_default();
+            let first = || Backups { saves_all: true, ..Backups::default() };
+            let backups = cluster.backups.get_or_insert_with(first);
             backups.is_drill = false;
             backups.skips_tests = setup.skips_tests;
             let is_new = setup.is_new_storage || backups.address != destination.address;
@@ -157,17 +162,29 @@ impl ControlApi {
     #[must_use]
     pub fn list_backups(&self) -> BackupList {
         let state = self.state();
-        let unsaved = state.services().filter(|service| has_unsaved_volume(&state, service));
+        let labeled = state.services().filter(|service| service.spec.backup().is_some());
+        let with_record =
+            state.present_backup_records().filter_map(|record| record.subject.service);
+        let saving = labeled.map(|service| service.id).chain(with_record).collect();
+        let unsaved =
+            state.services().filter(|service| has_unsaved_volume(&state, service, &saving));
         let mut list = BackupList {
             address: state.backups().map(|backups| backups.address.clone()).unwrap_or_default(),
             backups: scheduler::backups::views(&state),
             is_drill: state.backups().is_some_and(|backups| backups.is_drill),
+            saves_all: state.saves_all(),
             unsaved_services: unsaved.map(|service| service.spec.name.clone()).collect(),
         };
         if self.deployer.is_some() {
             deployers::confine(&mut list);
         }
         list
+    }
+
+    /// The data that is saved although no label names it, or would be after `upgrade --finish`.
+    #[must_use]
+    pub fn unnamed_data(&self) -> Vec<WrittenData> {
+        scheduler::backups::unnamed_data(&self.state())
     }
 
     /// Requests the backups of a service, or else of all services and the swarm. A deployer only
@@ -199,8 +216,8 @@ impl ControlApi {
                     Err(Error::Precondition("no service of this deployer has a backup".to_owned()))
                 }
                 None => Ok(requested),
-                Some(spec) if spec.backup().is_some() && excludes_all(spec) => {
-                    Err(Error::Precondition(format!("the backups of service {} leave out all its paths", spec.name)))
+                Some(spec) if spec.backup().is_some() && excludes_all(&state, spec) => {
+                    Err(Error::Precondition(format!("the backups of service {} leave out all its data", spec.name)))
                 }
                 Some(spec) if spec.backup().is_some() => {
                     Err(Error::Precondition(format!("service {} has no task, and no node can save its volumes", spec.name)))
@@ -414,20 +431,32 @@ pub(crate) fn label_problem(state: &State, service: &Service) -> Option<String> 
         .then(|| format!("at most {SLOTS_MAX} tasks of a swarm can have backups"))
 }
 
-/// Whether a replicated service has a volume that neither its own backups nor those of another one save.
-fn has_unsaved_volume(state: &State, service: &Service) -> bool {
+/// Whether a service has a volume that no backup saves, although its labels do not leave it out.
+/// Before `backup setup`, a global service does not count, because no remedy exists for it.
+fn has_unsaved_volume(state: &State, service: &Service, saving: &BTreeSet<ServiceId>) -> bool {
     let spec = &service.spec;
     let model = Volumes::new(state);
     let is_saved = |name: &String| {
         let mut users = state.services_with_volume(name).filter(|_| !name.contains("{{"));
         let mut siblings = model.compose_services_beside(service);
-        users.any(|user| user.spec.backup().is_some())
-            || (siblings.any(|sibling| sibling.spec.backup().is_some())
+        users.any(|user| saving.contains(&user.id))
+            || (siblings.any(|sibling| saving.contains(&sibling.id))
                 && model.settings_of_stack(service).iter().any(|mount| mount.source == *name))
     };
-    spec.mode.replicas().is_some()
-        && spec.backup().is_none()
-        && saved_mounts(&spec.task).any(|mount| !is_saved(&mount.source))
+    let counts = if state.saves_all() {
+        let has_run = state.tasks_of_service(service.id).any(|task| task.node_id.is_some());
+        has_run
+            && !spec.mode.is_job()
+            && !service.is_migration()
+            && !spec.labels.contains_key(BACKUP)
+    } else {
+        spec.mode.replicas().is_some()
+    };
+    let is_unsaved = |mount: &Mount| {
+        let is_only_read = mount.read_only && state.saves_all();
+        !is_only_read && !spec.leaves_unsaved(&mount.source) && !is_saved(&mount.source)
+    };
+    counts && !saving.contains(&service.id) && saved_mounts(&spec.task).any(is_unsaved)
 }
 
 /// Fails if a volume would be in two backups, or if a task without a lease could use a volume that
@@ -455,8 +484,7 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
             _ => continue,
         };
         // The name of the service makes each of these volumes its own.
-        let may_be_shared =
-            |mount: &&types::container_spec::Mount| !mount.source.contains(".Service.");
+        let may_be_shared = |mount: &&Mount| !mount.source.contains(".Service.");
         let mut mounts = saved_mounts(&service.spec.task).filter(may_be_shared);
         let shared = mounts.find(|own| {
             let mut theirs = saved_mounts(&other.spec.task).filter(may_be_shared);

@@ -12,7 +12,10 @@ use crate::{ControlApi, Error};
 
 /// Whether an object uses a feature that the previous release lacks.
 fn is_new(object: &Object) -> bool {
-    matches!(object, Object::Cluster(cluster) if cluster.feature_level > PREVIOUS_LEVEL)
+    let Object::Cluster(cluster) = object else { return false };
+    cluster.feature_level > PREVIOUS_LEVEL
+        || cluster.backups.as_ref().is_some_and(|backups| backups.saves_all)
+        || cluster.volume_moves.iter().any(|moving| moving.return_order().is_some())
 }
 
 impl ControlApi {
@@ -29,6 +32,17 @@ impl ControlApi {
         }
         // Each transaction raises the level, so this one needs no other change.
         self.change_cluster(|_| Ok(())).await
+    }
+
+    /// Turns on the defaults that an upgrade leaves off, and raises the level.
+    pub async fn finish_upgrade(&self) -> Result<(), Error> {
+        self.change_cluster(|cluster| {
+            cluster.feature_level = FEATURE_LEVEL;
+            cluster.is_settled = true;
+            cluster.backups.iter_mut().for_each(|backups| backups.saves_all = true);
+            Ok(())
+        })
+        .await
     }
 
     /// Adds the level that a transaction needs to it. Fails if a node does not support that level.

@@ -75,7 +75,8 @@ pub use service::{
     ServiceWatch, StackProgress, StackWatch, UpdateService, UpdateTo,
 };
 pub use stack::{
-    DeployStack, OutdatedImage, ResolveImages, ReturnData, RollbackGoal, StackMovePlan, StackRules,
+    DeployStack, OutdatedImage, ResolveImages, ReturnData, RollbackGoal, SavingRequest,
+    StackMovePlan, StackRules, StackStopper,
 };
 pub use status::{MembershipStatus, RaftMember};
 pub use validate::Invalid;

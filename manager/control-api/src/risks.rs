@@ -41,7 +41,8 @@ impl ControlApi {
         let state = self.state();
         let risks = self
             .with_inputs(&BTreeSet::new(), |inputs| risks::lasting(&Table::new(&state, inputs)));
-        SwarmVolumes { volumes: volumes::Volumes::new(&state).views(), risks }
+        let failed_returns = scheduler::failed_returns(&state);
+        SwarmVolumes { volumes: volumes::Volumes::new(&state).views(), risks, failed_returns }
     }
 
     fn with_inputs(

@@ -49,12 +49,13 @@ use crate::content::Vault;
 use crate::risks::{Ending, consent};
 use crate::{ControlApi, Error, Invalid};
 
-pub use data::ReturnData;
+pub use data::{ReturnData, StackStopper};
 use draft::{Changes, Draft};
 use inputs::Inputs;
 pub use moves::StackMovePlan;
 pub use outdated::OutdatedImage;
 pub use rules::StackRules;
+pub use saving::SavingRequest;
 pub use target::RollbackGoal;
 use write::{Recording, Transactions};
 
@@ -83,8 +84,7 @@ pub struct DeployStack {
     pub commit: Option<Commit>,
     /// Stored for the next deployment, even if nothing else changes.
     pub notes: FileNotes,
-    /// Change nothing if [`ChangePlan::saving`] has data, which the client saves first.
-    pub stops_for_saving: bool,
+    pub saving: SavingRequest,
     /// The services that are deployed as with [`ResolveImages::Changed`].
     pub kept_images: BTreeSet<String>,
     /// The key of the node for a new stack with Compose's rules.
@@ -119,7 +119,7 @@ impl ControlApi {
         let takeover = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
-        let plans_saving = dry_run || request.stops_for_saving;
+        let saving = std::mem::take(&mut request.saving);
         let accepted_risks = std::mem::take(&mut request.accepted_risks);
         let mut notes = std::mem::take(&mut request.notes);
         notes.warnings = notes.warnings.into_iter().take(FileNotes::WARNINGS_MAX).collect();
@@ -141,10 +141,7 @@ impl ControlApi {
             draft.new_builds.clone_from(&builds);
             draft.changes.risks.clone_from(&takeover.risks);
             deploy::plan(draft, &inputs)?;
-            if plans_saving {
-                draft.changes.saving = saving::plan(draft);
-            }
-            Ok(())
+            saving.apply(draft, dry_run)
         };
         let api = Self { commit, ..self.clone() };
         let (plan, _ids) =

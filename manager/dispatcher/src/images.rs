@@ -195,7 +195,7 @@ fn is_needed(state: &State, node: NodeId, task: Option<&Task>, image: &Reference
         return true;
     }
     let mut moves = state.volume_moves().iter();
-    let runs_restic = moves.any(|moving| moving.to == node && moving.restore.is_some())
+    let runs_restic = moves.any(|moving| moving.to == node && moving.sender().is_none())
         || !scheduler::backups::orders(state, node).is_empty()
         || !scheduler::restore_tests::orders(state, node).is_empty();
     runs_restic && state.backups().is_some_and(|backups| is_image(&backups.image))

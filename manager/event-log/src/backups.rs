@@ -36,7 +36,9 @@ pub(crate) fn events_of(change: &Change, now: Timestamp) -> Vec<Event> {
         );
     }
     for moving in &new.volume_moves {
-        let Some(restore) = &moving.restore else { continue };
+        let Some(restore) = moving.restore.as_ref().filter(|_| moving.sender().is_none()) else {
+            continue;
+        };
         let earlier = old.volume_moves.iter().find(|earlier| earlier.id == moving.id);
         let action = match moving.phase {
             _ if earlier.is_some_and(|earlier| earlier.phase == moving.phase) => continue,

@@ -135,8 +135,11 @@ fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
     let Some(time) = timetable.due(schedule.window, now) else {
         return Decision::Wait(timetable.next(now));
     };
-    // If an earlier run is still active and forbids another, the time is skipped.
-    Decision::Store(timetable.record(time, job::next_run(state, service, now).unwrap_or(status)))
+    // If an earlier run is still active and forbids another, the time is skipped. A drill skips all,
+    // because the original swarm sends the same mails and invoices.
+    let is_drill = state.backups().is_some_and(|backups| backups.is_drill);
+    let run = job::next_run(state, service, now).filter(|_| !is_drill);
+    Decision::Store(timetable.record(time, run.unwrap_or(status)))
 }
 
 #[cfg(test)]
@@ -198,6 +201,15 @@ mod tests {
         for (case, now, expected) in table {
             assert_eq!(plan(&fixture().now(now - START_SECS)), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn drill_skips_each_run() {
+        let mut fixture = hourly(Overlap::Forbid).task(slot(1).is(Complete)).now(3600 - START_SECS);
+        let mut cluster = types::testing::cluster();
+        cluster.backups = Some(types::backup::Backups { is_drill: true, ..Default::default() });
+        fixture.apply(at(0), vec![Action::Create(cluster.into())]);
+        assert_eq!(plan(&fixture).0, Some((0, 0, 3600)));
     }
 
     #[test]

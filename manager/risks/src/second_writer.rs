@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use types::Service;
+use types::backup::overlap as overlap_of;
 use types::risk::Risk;
 use types::risk::RiskKind::SecondWriter;
 use types::schedule::Overlap;
@@ -80,7 +81,19 @@ pub(crate) fn replicas(row: &Row<'_>) -> Option<Hazard> {
 /// A service outside of the stack can write to the same files on the same node.
 fn other_service(table: &Table<'_>, row: &Row<'_>) -> Option<Hazard> {
     let is_path = types::stack::home::path_on_node(row.mount).is_some();
-    let others = table.others(row);
+    let mut others = table.others(row);
+    if row.is_bind() {
+        let nested = table.state.services().filter(|other| {
+            other.id != row.service.id
+                && other.spec.written_paths().any(|path| overlap_of(&path, &row.mount.source))
+        });
+        let rows = nested.flat_map(|other| table.rows(other));
+        others.extend(rows.filter(|other| {
+            other.is_bind()
+                && !other.service.spec.task.is_one_off()
+                && overlap_of(&other.mount.source, &row.mount.source)
+        }));
+    }
     let other = others.iter().find(|other| {
         let [ours, theirs] = [row.mount, other.mount].map(|mount| Path::new(&mount.volume.subpath));
         (row.stack.is_none() || other.stack != row.stack)
@@ -176,24 +189,10 @@ fn use_same_directory(table: &Table<'_>, rows: [&Row<'_>; 2]) -> bool {
         || theirs.contains(Path::new(&one.subpath))
 }
 
-/// Whether two services differ only in the tag of their image and the options of their program.
 fn runs_same_program(left: &Service, right: &Service) -> bool {
-    let both = [left, right].map(|service| &service.spec.task.container);
-    let [one, other] = both;
-    let repositories = both.map(|spec| spec.image.reference().map(|name| name.familiar_name()));
-    let has_same_image = one.image == other.image
-        || (repositories[0].is_some() && repositories[0] == repositories[1]);
-    let [ours, theirs] = both.map(|spec| without_options(&spec.args));
+    let [one, other] = [left, right].map(|service| &service.spec.task.container);
     // The command of an image is unknown here. To add options to it, users repeat its one word.
-    let adds_options = ours.len() + theirs.len() == 1 && one.args.len() + other.args.len() > 1;
-    has_same_image && one.command == other.command && (ours == theirs || adds_options)
-}
-
-/// The words before the first option. A shell keeps all, because its option has the real command.
-fn without_options(args: &[String]) -> &[String] {
-    let program = args.first().and_then(|path| path.rsplit('/').next());
-    if matches!(program, Some("sh" | "ash" | "bash" | "busybox")) {
-        return args;
-    }
-    args.split(|word| word.starts_with('-')).next().unwrap_or(args)
+    let adds_options =
+        one.words().len() + other.words().len() == 1 && one.args.len() + other.args.len() > 1;
+    one.has_same_entrypoint(other) && (one.words() == other.words() || adds_options)
 }

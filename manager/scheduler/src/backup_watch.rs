@@ -25,7 +25,7 @@ use types::volume_view::VolumeState;
 use types::{Cluster, NodeId, Timestamp};
 use volumes::{Volumes, fixed_name, saved_mounts};
 
-use crate::backups::{excludes_all, is_ready, latest_task, stopped_source};
+use crate::backups::{excludes_all, is_ready, latest_task, services_with_default, stopped_source};
 use crate::moves::{RestoreRequest, plan_restore};
 use crate::restore_tests;
 
@@ -269,8 +269,11 @@ fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<Back
         }
     };
     add(Subject::SWARM, SWARM_RECORD.to_owned(), BackupSettings::HOURLY, true);
+    let with_default = if backups.saves_all { services_with_default(state) } else { [].into() };
     for service in state.services() {
-        let Some(settings) = service.spec.backup().filter(|_| !excludes_all(&service.spec)) else {
+        let default = with_default.contains(&service.id).then_some(BackupSettings::HOURLY);
+        let schedule = service.spec.backup().or(default);
+        let Some(settings) = schedule.filter(|_| !excludes_all(state, &service.spec)) else {
             continue;
         };
         let expected = Volumes::new(state).slots(service);

@@ -1,5 +1,7 @@
 //! Decides which volumes are saved.
 
+mod unnamed;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,16 +17,23 @@ use types::volume_view::VolumeState;
 use types::{Node, NodeId, Service, ServiceSpec, Task, TaskId, TaskState, Timestamp};
 use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
-fn saved_volumes(task: &Task) -> BTreeSet<String> {
-    saved_mounts(&task.spec).filter_map(|mount| fixed_name(mount, task)).collect()
+pub(crate) use self::unnamed::services_with_default;
+pub use self::unnamed::unnamed_data;
+
+/// A failover needs all volumes. Otherwise, the label of the service can leave some out.
+fn saved_volumes(state: &State, task: &Task) -> BTreeSet<String> {
+    let spec = state.service(task.service_id).map(|service| &service.spec);
+    let selective = spec.filter(|spec| spec.backup().is_none_or(|own| own.failover.is_zero()));
+    let names = saved_mounts(&task.spec).filter_map(|mount| fixed_name(mount, task));
+    names.filter(|name| selective.is_none_or(|spec| !spec.leaves_unsaved(name))).collect()
 }
 
-/// Whether the only data of a service is in absolute paths that its schedule does not save.
+/// Whether a service has data, and its schedule leaves out all of it.
 #[must_use]
-pub fn excludes_all(spec: &ServiceSpec) -> bool {
-    spec.savable_paths().next().is_some()
-        && saved_mounts(&spec.task).next().is_none()
-        && spec.saved_paths().is_empty()
+pub fn excludes_all(state: &State, spec: &ServiceSpec) -> bool {
+    (spec.savable_paths().next().is_some() || saved_mounts(&spec.task).next().is_some())
+        && saved_mounts(&spec.task).all(|mount| spec.leaves_unsaved(&mount.source))
+        && state.saved_paths(spec).is_empty()
 }
 
 /// The latest task of a slot that meets a condition.
@@ -69,9 +78,9 @@ fn source(state: &State, record: &BackupRecord) -> Option<Source> {
         return stopped_source(state, record.subject).filter(|_| !record.expected_since.is_set());
     };
     let node = task.node_id?;
-    let volumes = saved_volumes(task);
+    let volumes = saved_volumes(state, task);
     let service = record.subject.service.and_then(|id| state.service(id));
-    let mut paths = service.map(|service| service.spec.saved_paths()).unwrap_or_default();
+    let mut paths = service.map(|service| state.saved_paths(&service.spec)).unwrap_or_default();
     paths.retain(|path| bound_paths(&task.spec.container).any(|bound| bound == *path));
     let since = task.meta.created_at;
     (!volumes.is_empty() || !paths.is_empty()).then_some(Source {
@@ -92,10 +101,10 @@ pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
         return None;
     }
     let model = Volumes::new(state);
-    let mut volumes = saved_volumes(&model.next_task(service, subject.slot));
-    let of_paths = || model.path_holder(subject, service.spec.saved_paths().first()?);
+    let mut volumes = saved_volumes(state, &model.next_task(service, subject.slot));
+    let mut paths = state.saved_paths(&service.spec);
+    let of_paths = || model.path_holder(subject, paths.first()?);
     let node = volumes.iter().find_map(|name| model.holder(subject, name)).or_else(of_paths)?;
-    let mut paths = service.spec.saved_paths();
     paths.retain(|path| model.path_holder(subject, path) == Some(node));
     // A volume that was added to the stopped service does not exist yet.
     let saved = state.backup_record(subject).map(|record| &record.result.volumes);
@@ -104,7 +113,9 @@ pub fn stopped_source(state: &State, subject: Subject) -> Option<Source> {
             || saved.is_some_and(|saved| saved.contains(name))
     });
     let is_taken = state.tasks_on_node(node).any(|task| {
-        task.service_id == service.id && task.holds_resources() && saved_volumes(task) == volumes
+        task.service_id == service.id
+            && task.holds_resources()
+            && saved_volumes(state, task) == volumes
     });
     let is_present = !(volumes.is_empty() && paths.is_empty())
         && volumes.iter().all(|name| model.state(name, node) == VolumeState::Present);
@@ -134,11 +145,15 @@ pub fn views(state: &State) -> Vec<BackupView> {
         let Some(id) = record.subject.service else { return Some(view) };
         let spec = &state.service(id)?.spec;
         let running = running_task(state, record.subject);
-        let volumes =
-            latest_task(state, record.subject, |_| true).map(saved_volumes).unwrap_or_default();
+        let volumes = latest_task(state, record.subject, |_| true)
+            .map(|task| saved_volumes(state, task))
+            .unwrap_or_default();
         let stopped = stopped_source(state, record.subject).map(|source| source.node);
         let path_holders = Vec::from_iter(
-            spec.saved_paths().iter().filter_map(|path| model.path_holder(record.subject, path)),
+            state
+                .saved_paths(spec)
+                .iter()
+                .filter_map(|path| model.path_holder(record.subject, path)),
         );
         let holder = stopped
             .or_else(|| model.holder(record.subject, volumes.first()?))
@@ -182,6 +197,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
     let spec = &service.spec;
     let Source { mut volumes, paths, task, since, .. } =
         source(state, record).filter(|source| source.node == node)?;
+    let unnamed = unnamed::never_saved(spec, record, &volumes, &paths);
     let model = Volumes::new(state);
     let settings = model.settings_of_stack(service).into_iter().map(|mount| mount.source);
     volumes.extend(settings.filter(|name| model.state(name, node) == VolumeState::Present));
@@ -202,7 +218,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
     Some(BackupOrder {
         task,
         record: record.clone(),
-        settings: spec.backup()?,
+        settings: state.schedule_of(spec)?,
         command: spec.labels.get(BACKUP_COMMAND).cloned().unwrap_or_default(),
         volumes,
         generation: created_secs.max(record.result.generation.saturating_add(has_moved.into())),
@@ -213,6 +229,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
         unreadable_at: backups.unreadable_at(subject),
         release: present_release(state, service),
         paths,
+        unnamed,
     })
 }
 

@@ -41,8 +41,9 @@ pub use backup_watch::BackupWatch;
 pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
-    MoveRequest, RestoreRequest, StackMove, VolumeMover, cancel_move, movable_volumes,
-    move_warning, path_users, plan_move, plan_restore, tasks_to_stop, unrestored_volumes,
+    MoveRequest, RestoreRequest, StackMove, VolumeMover, cancel_move, cancel_return,
+    failed_returns, movable_volumes, move_warning, moves_of_return, path_users, plan_move,
+    plan_restore, prepared_return, tasks_to_stop, unrestored_volumes,
 };
 pub use neighbors::{Neighbor, Shared, neighbors};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};

@@ -14,7 +14,7 @@
 //! A restore from a backup is a move too: `restores` has its differences, and `applications` those
 //! under Compose's rules. `migrations` brings the restored data up to the present program. `stacks` lets a
 //! whole stack follow its volumes.
-//! `paths` has the absolute paths of a restore.
+//! `paths` has the absolute paths of a restore. `returns` has the moves of `rollback --data`.
 //!
 //! A switched or canceled move stays stored until both nodes have finished it and clients have had
 //! time to read the result. A switched move also stays as long as the store has a task that the
@@ -23,15 +23,18 @@
 mod applications;
 mod imports;
 mod migrations;
+mod nodes;
 mod paths;
 mod phases;
 mod restores;
+mod returns;
 mod stacks;
 mod start;
 
 pub use paths::path_users;
 pub use phases::{VolumeMover, cancel_move, tasks_to_stop};
 pub use restores::{RestoreRequest, plan_restore, unrestored_volumes};
+pub use returns::{cancel_return, failed_returns, moves_of_return, prepared_return};
 pub use stacks::StackMove;
 pub use start::{MoveRequest, movable_volumes, move_warning, plan_move};
 

@@ -1,9 +1,14 @@
 //! The stored key and credentials of scheduled backups.
 
+use std::collections::BTreeSet;
+
 use prost::Message as _;
 use proto::objects;
 use seal::{StoreKey, Zeroizing};
+use types::ServiceSpec;
+use types::backup::BackupSettings;
 use types::backup::{BackupRecord, Backups, Line, Repository, Subject};
+use types::service::labels::BACKUP;
 use types::{Cluster, SecretBytes};
 
 use crate::State;
@@ -26,6 +31,31 @@ impl State {
         self.cluster()?.backups.as_ref()
     }
 
+    /// Whether the data that no label names is saved too.
+    #[must_use]
+    pub fn saves_all(&self) -> bool {
+        self.backups().is_some_and(|backups| backups.saves_all)
+    }
+
+    /// The schedule of a service: that of its label, or else the default. A service only uses the
+    /// default if it has a record, because another one may save the same data.
+    #[must_use]
+    pub fn schedule_of(&self, spec: &ServiceSpec) -> Option<BackupSettings> {
+        let has_default = || {
+            self.saves_all()
+                && !spec.labels.contains_key(BACKUP)
+                && spec.mode.replicas().is_some()
+                && spec.has_data_to_save()
+        };
+        spec.backup().or_else(|| has_default().then_some(BackupSettings::HOURLY))
+    }
+
+    /// The absolute paths in the backups of a service.
+    #[must_use]
+    pub fn saved_paths(&self, spec: &ServiceSpec) -> BTreeSet<String> {
+        if self.saves_all() { spec.saved_paths() } else { spec.named_paths() }
+    }
+
     /// A new service with a backup continues the records of a removed one with its name, whose
     /// repository it uses.
     #[must_use]
@@ -33,7 +63,7 @@ impl State {
         let backups = self.backups()?;
         backups.record(subject).or_else(|| {
             let spec = &self.service(subject.service?)?.spec;
-            let name = spec.backup().map(|_| format!("{}.{}", spec.name, subject.slot))?;
+            let name = self.schedule_of(spec).map(|_| format!("{}.{}", spec.name, subject.slot))?;
             backups.records.iter().find(|record| record.name == name)
         })
     }

@@ -94,6 +94,7 @@ pub fn note_switch(cluster: &mut Cluster, moving: &VolumeMove) {
     cluster.lost_volumes.retain(|lost| lost.node != moving.from || !is_replaced(&lost.name));
     if let Some(restore) =
         moving.restore.as_ref().filter(|restore| restore.kind != RestoreKind::Copy)
+        && restore.trash_node().is_none()
         && let Some(record) =
             cluster.backups.as_mut().and_then(|backups| backups.record_mut(restore.subject))
     {

@@ -245,7 +245,8 @@ impl Volumes<'_> {
 
     /// The slot whose snapshot has just become this copy. The slot may have been removed meanwhile.
     fn restored_slot(&self, name: &str, node: NodeId) -> Option<SlotName> {
-        let restore = self.arrival(name, node)?.restore.as_ref()?;
+        let moving = self.arrival(name, node).filter(|moving| moving.sender().is_none())?;
+        let restore = moving.restore.as_ref()?;
         let service = &restore.service_name;
         // A restore can also bring the volumes of other services.
         let is_own = self.state.service_by_name(service).is_none()

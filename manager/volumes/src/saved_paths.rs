@@ -72,13 +72,13 @@ impl<'s> Volumes<'s> {
         let Some((last, service)) = last_there.zip(self.state.service(task.service_id)) else {
             return node;
         };
-        let options = service.spec.path_options();
         let follow = |path: &str| self.follow_restores(last, path);
         let container = &task.spec.container;
         let mut targets = bound_paths(container).filter_map(|path| follow(&path));
         let mut written = data_binds(container).map(|mount| clean_path(&mount.source));
         let target = targets.find(|target| *target != node).unwrap_or(node);
-        let has_all = written.all(|path| options.excludes(&path) || follow(&path) == Some(target));
+        let has_all =
+            written.all(|path| service.spec.leaves_out(&path) || follow(&path) == Some(target));
         if has_all { target } else { node }
     }
 

@@ -188,13 +188,8 @@ fn task_waits_for_the_restore_of_a_copy_that_its_node_does_not_list() {
     let of_other_service = Restore {
         subject: Subject { service: Some(ServiceId::from_number(9)), slot: 1 },
         service_name: "other".to_owned(),
-        snapshot: String::new(),
-        volumes: vec![],
         kind: RestoreKind::Replace,
-        origin: None,
-        repeats_migrations: false,
-        migrations: vec![],
-        paths: [].into(),
+        ..Restore::default()
     };
     let moving =
         VolumeMove { restore: Some(of_other_service), ..move_to_second_node(MovePhase::Stopping) };

@@ -16,7 +16,7 @@ enums! {
 // If absent, a `required` message is an error, and a `default` one decodes as the default.
 messages! {
     required Backups = objects::Backups {
-        address, image, sealed, set_up_at, records, lines, is_drill, skips_tests,
+        address, image, sealed, set_up_at, records, lines, is_drill, skips_tests, saves_all,
     }
     default Subject = objects::BackupSubject { service, slot }
     default BackupRecord = objects::BackupRecord {
@@ -48,14 +48,14 @@ messages! {
     }
     required Restore = objects::Restore {
         subject, service_name, snapshot, volumes, kind, origin, repeats_migrations, migrations,
-        paths,
+        paths, stack_return,
     }
     omitted Release = objects::BackupRelease { number, created_at }
     required Origin = objects::RestoreOrigin { service, volumes }
     default RestoredVolume = objects::RestoredVolume { name, labels }
     required BackupOrder = dispatcher::BackupOrder {
         task, record, settings, command, volumes, generation, repository, set_up_at, may_prune,
-        may_create, unreadable_at, release, paths,
+        may_create, unreadable_at, release, paths, unnamed,
     }
     required BackupSettings = dispatcher::BackupSettings { every, keep, pause, failover, is_in_place }
     default BackupView = control::BackupView {

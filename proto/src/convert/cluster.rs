@@ -15,7 +15,7 @@ use crate::objects;
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
-        feature_level, timeout_factor, lost_volumes, lost_images, volume_moves, acme_account,
+        feature_level, is_settled, timeout_factor, lost_volumes, lost_images, volume_moves, acme_account,
         backups, notifications,
     }
     omitted Notifications = objects::Notifications { announced, errors, sent_at, failure }

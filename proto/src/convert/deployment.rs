@@ -1,10 +1,11 @@
 //! Conversions of deployments.
 
+use types::deployment::ReturnOrder;
 use types::deployment::data::{DataProgress, DataRollback};
 use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::deployment::{
-    Commit, DataReturn, Deployment, DeploymentView, Outcome, ReturnedVolume, Rollout, Stage,
-    Working,
+    Commit, DataReturn, Deployment, DeploymentView, Outcome, ReturnedVolume, Rollout, Saving,
+    Stage, Working,
 };
 
 use super::message::{enums, messages};
@@ -16,21 +17,25 @@ enums! {
     Outcome = objects::DeploymentOutcome { Unfinished, Succeeded, Failed }
     Goal = control::WatchGoal { Update, OtherChange, Unchanged }
     Working = objects::WorkingSide { Neither, Previous, Spec }
-    DataProgress = control::DataProgress { Planned, Stopped, Started }
+    DataProgress = control::DataProgress { Planned, Copying, Stopped, Started }
 }
 
 // Decoding fails for an unset field of a `required` type.
 messages! {
     required Deployment = objects::Deployment {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects, created_index,
-        commit, data,
+        commit, data, saving,
+    }
+    required Saving = objects::Saving { is_release, copies }
+    required ReturnOrder = objects::ReturnOrder {
+        stack, attempt, present, target, author, deployer, copies,
     }
     required DataReturn = objects::DataReturn { target, volumes }
     required ReturnedVolume = objects::ReturnedVolume {
         name, saved_at, source, service, slot; node = node_id
     }
     required DataRollback = control::RollbackStackDataResponse {
-        plan, progress, present, data, suitable, volumes,
+        plan, progress, attempt, present, data, recorded, suitable, written, volumes,
     }
     required Commit = objects::Commit { hash, has_changes }
     required Rollout = objects::Rollout {

@@ -1,6 +1,6 @@
 //! Conversions of the data that a deployment saves.
 
-use types::stack::saving::{SavePlan, Storage, WrittenData};
+use types::stack::saving::{SaveCommand, SavePlan, SaveStep, SavedData, Storage, WrittenData};
 use types::volume_trash::SavedCopy;
 
 use super::ConvertError;
@@ -8,11 +8,17 @@ use super::field::{Field, decode};
 use super::message::messages;
 use crate::control::{self, written_data};
 
+crate::same_variants! {
+    SaveStep = crate::daemon::advance_save_request::Step { Reserved, Copied, Paused, Ended }
+}
+
 messages! {
-    required SavePlan = control::SavePlan { data, kept_images }
+    required SaveCommand = control::SaveCommand { command; node = node_id, task = task_id }
+    required SavedData = control::SavedData { plan, copies }
+    required SavePlan = control::SavePlan { data, commands, kept_images }
         + saved: SavedCopy {
             deployment = deployment, deployed_at = deployed_at,
-            is_retry = is_retry, is_rollback = is_rollback,
+            is_retry = is_retry, is_rollback = is_rollback, shares_files = shares_files,
         }
 }
 
@@ -27,9 +33,7 @@ impl Field<control::WrittenData> for WrittenData {
                 written_data::Storage::Node
             }
             Storage::Shared => written_data::Storage::Shared,
-            Storage::Bind => written_data::Storage::Bind,
             Storage::Missing => written_data::Storage::Missing,
-            Storage::Member => written_data::Storage::Member,
         };
         message.set_storage(storage);
         message
@@ -42,10 +46,14 @@ impl Field<control::WrittenData> for WrittenData {
                 hostname: message.hostname,
             },
             written_data::Storage::Shared => Storage::Shared,
-            written_data::Storage::Bind => Storage::Bind,
             written_data::Storage::Missing => Storage::Missing,
-            written_data::Storage::Member => Storage::Member,
         };
         Ok(Self { name: message.name, storage })
+    }
+}
+
+impl From<&WrittenData> for control::WrittenData {
+    fn from(data: &WrittenData) -> Self {
+        data.encode()
     }
 }

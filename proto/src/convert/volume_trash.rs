@@ -19,6 +19,7 @@ impl From<&SavedCopy> for daemon::SavedCopy {
             deployed_at: saved.deployed_at.0,
             is_retry: saved.is_retry,
             is_rollback: saved.is_rollback,
+            shares_files: saved.shares_files,
         }
     }
 }
@@ -30,6 +31,7 @@ impl From<daemon::SavedCopy> for SavedCopy {
             deployed_at: Timestamp(message.deployed_at),
             is_retry: message.is_retry,
             is_rollback: message.is_rollback,
+            shares_files: message.shares_files,
         }
     }
 }
@@ -87,10 +89,9 @@ impl From<TrashListing> for daemon::ListTrashResponse {
         let encode = |volume: PresentVolume| daemon::PresentVolume {
             name: volume.name,
             stack: volume.stack,
-            created_at: volume.created_at.0,
             is_in_use: volume.is_in_use,
             has_local_user: volume.has_local_user,
-            restored: volume.restored.as_ref().map(Into::into),
+            is_owned: volume.is_owned,
         };
         Self {
             entries: listing.entries.iter().map(Into::into).collect(),
@@ -104,10 +105,9 @@ impl From<daemon::ListTrashResponse> for TrashListing {
         let decode = |volume: daemon::PresentVolume| PresentVolume {
             name: volume.name,
             stack: volume.stack,
-            created_at: Timestamp(volume.created_at),
             is_in_use: volume.is_in_use,
             has_local_user: volume.has_local_user,
-            restored: volume.restored.map(Into::into),
+            is_owned: volume.is_owned,
         };
         Self {
             entries: response.entries.into_iter().map(Into::into).collect(),
@@ -144,7 +144,6 @@ impl daemon::RestoreFromTrashRequest {
         let mode = match mode {
             RestoreMode::Fail => Mode::Fail,
             RestoreMode::Replace => Mode::Replace,
-            RestoreMode::Rollback => Mode::Rollback,
         };
         Self { id: id.to_owned(), mode: mode.into(), name: name.map(str::to_owned) }
     }
@@ -153,9 +152,8 @@ impl daemon::RestoreFromTrashRequest {
         match Mode::try_from(self.mode) {
             Ok(Mode::Fail) => Ok(RestoreMode::Fail),
             Ok(Mode::Replace) => Ok(RestoreMode::Replace),
-            Ok(Mode::Rollback) => Ok(RestoreMode::Rollback),
             Err(_) => {
-                let problem = format!("{} is none of FAIL, REPLACE and ROLLBACK", self.mode);
+                let problem = format!("{} is neither FAIL nor REPLACE", self.mode);
                 Err(ConvertError::new("mode", problem))
             }
         }

@@ -10,7 +10,7 @@ enums! {
 }
 
 messages! {
-    default SwarmVolumes = control::ListSwarmVolumesResponse { volumes, risks }
+    default SwarmVolumes = control::ListSwarmVolumesResponse { volumes, risks, failed_returns }
     required VolumeView = control::VolumeView {
         name, hostname, state, is_shared, is_tmpfs, imported_at, saved_at, owners;
         node = node_id, former_node = former_node_id

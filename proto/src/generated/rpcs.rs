@@ -1,3 +1,8 @@
+pub mod events {
+    use crate::{packages::*, rpc::Rpc};
+    pub const WATCH: Rpc<swarm::events::v1::WatchRequest> = Rpc::new("/swarm.events.v1.Events/Watch");
+    pub const WATCH_AUDIT: Rpc<swarm::events::v1::WatchRequest> = Rpc::new("/swarm.events.v1.Events/WatchAudit");
+}
 pub mod backups {
     use crate::{packages::*, rpc::Rpc};
     pub const SETUP: Rpc<swarm::backups::v1::SetupRequest> = Rpc::new("/swarm.backups.v1.Backups/Setup");
@@ -46,6 +51,7 @@ pub mod control {
     use crate::{packages::*, rpc::Rpc};
     pub const GET_CLUSTER: Rpc<swarm::control::v1::GetClusterRequest> = Rpc::new("/swarm.control.v1.Control/GetCluster");
     pub const UPDATE_CLUSTER: Rpc<swarm::control::v1::UpdateClusterRequest> = Rpc::new("/swarm.control.v1.Control/UpdateCluster");
+    pub const FINISH_UPGRADE: Rpc<swarm::control::v1::FinishUpgradeRequest> = Rpc::new("/swarm.control.v1.Control/FinishUpgrade");
     pub const GET_UNLOCK_KEY: Rpc<swarm::control::v1::GetUnlockKeyRequest> = Rpc::new("/swarm.control.v1.Control/GetUnlockKey");
     pub const ROTATE_ROOT: Rpc<swarm::control::v1::RotateRootRequest> = Rpc::new("/swarm.control.v1.Control/RotateRoot");
     pub const ROTATE_JOIN_TOKEN: Rpc<swarm::control::v1::RotateJoinTokenRequest> = Rpc::new("/swarm.control.v1.Control/RotateJoinToken");
@@ -167,6 +173,7 @@ pub mod volumes {
     pub const FIND_DOCKER_PROJECT: Rpc<swarm::daemon::v1::FindDockerProjectRequest> = Rpc::new("/swarm.daemon.v1.Volumes/FindDockerProject");
     pub const IMPORT_FROM_DOCKER: Rpc<swarm::daemon::v1::ImportFromDockerRequest> = Rpc::new("/swarm.daemon.v1.Volumes/ImportFromDocker");
     pub const SAVE: Rpc<swarm::daemon::v1::SaveVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/Save");
+    pub const ADVANCE_SAVE: Rpc<swarm::daemon::v1::AdvanceSaveRequest> = Rpc::new("/swarm.daemon.v1.Volumes/AdvanceSave");
     pub const COMPARE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/CompareFiles");
     pub const STAGE_FILES: Rpc<swarm::daemon::v1::ProjectFilesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/StageFiles");
     pub const REMOVE_OF_STACK: Rpc<swarm::daemon::v1::RemoveStackVolumesRequest> = Rpc::new("/swarm.daemon.v1.Volumes/RemoveOfStack");
@@ -210,11 +217,6 @@ pub mod local_networks {
     pub const PRUNE: Rpc<swarm::local::v1::PruneNetworksRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/Prune");
     pub const CONNECT_NETWORK: Rpc<swarm::local::v1::ConnectNetworkRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/ConnectNetwork");
     pub const DISCONNECT_NETWORK: Rpc<swarm::local::v1::DisconnectNetworkRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/DisconnectNetwork");
-}
-pub mod events {
-    use crate::{packages::*, rpc::Rpc};
-    pub const WATCH: Rpc<swarm::events::v1::WatchRequest> = Rpc::new("/swarm.events.v1.Events/Watch");
-    pub const WATCH_AUDIT: Rpc<swarm::events::v1::WatchRequest> = Rpc::new("/swarm.events.v1.Events/WatchAudit");
 }
 pub mod dispatcher {
     use crate::{packages::*, rpc::Rpc};

@@ -77,9 +77,6 @@ pub struct UpdateClusterRequest {
     pub rotate_unlock_key: bool,
     #[prost(bool, tag = "51")]
     pub rotate_data_keys: bool,
-    /// Always true. Without it, a manager of 0.5.0 ignores the trusted keys in `spec`.
-    #[prost(bool, tag = "90")]
-    pub replace_trusted_keys: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateClusterResponse {
@@ -434,7 +431,10 @@ pub struct GetVolumeMoveResponse {
     pub objections: ::prost::alloc::vec::Vec<Objection>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListBackupsRequest {}
+pub struct ListBackupsRequest {
+    #[prost(bool, tag = "1")]
+    pub with_unnamed: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListBackupsResponse {
     /// The address of the repositories; empty before `backup setup`, and "(hidden)" for a deployer.
@@ -448,7 +448,17 @@ pub struct ListBackupsResponse {
     /// The swarm was restored for a drill, and makes no backups.
     #[prost(bool, tag = "4")]
     pub is_drill: bool,
+    /// The data that no label names is saved too.
+    #[prost(bool, tag = "5")]
+    pub saves_all: bool,
+    /// On request, that data, whether it is saved or not.
+    #[prost(message, repeated, tag = "6")]
+    pub unnamed: ::prost::alloc::vec::Vec<WrittenData>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishUpgradeRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishUpgradeResponse {}
 /// It mirrors the type in `base/types/src/backup.rs`, which describes its fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupView {
@@ -552,6 +562,12 @@ pub struct ListSwarmVolumesResponse {
     pub volumes: ::prost::alloc::vec::Vec<VolumeView>,
     #[prost(message, repeated, tag = "2")]
     pub risks: ::prost::alloc::vec::Vec<Risk>,
+    /// By the name of a stack, the reason why the last return of its data has failed.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub failed_returns: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The copy of a volume on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1073,9 +1089,15 @@ pub struct DeployStackRequest {
     /// Deploy the stored services with the images that their tags name now. The spec only has a name.
     #[prost(bool, tag = "50")]
     pub updates_images: bool,
-    /// Change nothing if the plan has data to save. The client saves it, and repeats the request without this.
+    /// Change nothing if the plan has data to save. The client saves it, and repeats the request with `saved`.
     #[prost(bool, tag = "30")]
     pub stops_for_saving: bool,
+    /// The deployment records these copies. If they are from another plan than its own, nothing changes.
+    #[prost(message, optional, tag = "32")]
+    pub saved: ::core::option::Option<SavedData>,
+    /// Sent files replace what containers have written, so any change counts as a release.
+    #[prost(bool, tag = "33")]
+    pub overwrites_data: bool,
     /// The services that are deployed as with RESOLVE_IMAGES_CHANGED.
     #[prost(string, repeated, tag = "31")]
     pub kept_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -1103,6 +1125,28 @@ pub struct SavePlan {
     pub is_retry: bool,
     #[prost(bool, tag = "7")]
     pub is_rollback: bool,
+    #[prost(bool, tag = "9")]
+    pub shares_files: bool,
+    #[prost(message, repeated, tag = "8")]
+    pub commands: ::prost::alloc::vec::Vec<SaveCommand>,
+}
+/// The label `swarm.backup-command` of a running task.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SaveCommand {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub command: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavedData {
+    /// Absent if the client has saved nothing.
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<SavePlan>,
+    #[prost(message, repeated, tag = "2")]
+    pub copies: ::prost::alloc::vec::Vec<super::super::objects::v1::ReturnedVolume>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WrittenData {
@@ -1134,8 +1178,6 @@ pub mod written_data {
         Missing = 0,
         Node = 1,
         Shared = 2,
-        Bind = 3,
-        Member = 4,
     }
     impl Storage {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1147,8 +1189,6 @@ pub mod written_data {
                 Self::Missing => "MISSING",
                 Self::Node => "NODE",
                 Self::Shared => "SHARED",
-                Self::Bind => "BIND",
-                Self::Member => "MEMBER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1157,8 +1197,6 @@ pub mod written_data {
                 "MISSING" => Some(Self::Missing),
                 "NODE" => Some(Self::Node),
                 "SHARED" => Some(Self::Shared),
-                "BIND" => Some(Self::Bind),
-                "MEMBER" => Some(Self::Member),
                 _ => None,
             }
         }
@@ -1326,9 +1364,9 @@ pub struct RollbackStackDataRequest {
     /// The volumes that return. Only a dry run may have none.
     #[prost(message, repeated, tag = "5")]
     pub volumes: ::prost::alloc::vec::Vec<super::super::objects::v1::ReturnedVolume>,
-    /// Start the stopped services. Otherwise they stop, and the response follows the end of their tasks.
-    #[prost(bool, tag = "6")]
-    pub starts: bool,
+    /// A random number that names the return. A repeated request gets its progress, or its error.
+    #[prost(uint64, tag = "7")]
+    pub attempt: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackStackDataResponse {
@@ -1348,6 +1386,15 @@ pub struct RollbackStackDataResponse {
     /// The volumes that the services use now, or after the rollback.
     #[prost(message, repeated, tag = "6")]
     pub volumes: ::prost::alloc::vec::Vec<VolumeView>,
+    /// That of the request, unless another return of the stack is under way.
+    #[prost(uint64, tag = "7")]
+    pub attempt: u64,
+    /// The copies of the release that has followed the target. Absent if that has recorded none.
+    #[prost(message, optional, tag = "8")]
+    pub recorded: ::core::option::Option<super::super::objects::v1::Saving>,
+    /// The volumes and paths that the services write after the rollback.
+    #[prost(message, repeated, tag = "9")]
+    pub written: ::prost::alloc::vec::Vec<WrittenData>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveStackRequest {
@@ -1990,6 +2037,7 @@ pub enum RiskKind {
     Unprotected = 10,
     OtherVersion = 11,
     OtherProject = 12,
+    Unsaved = 13,
 }
 impl RiskKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2011,6 +2059,7 @@ impl RiskKind {
             Self::Unprotected => "RISK_KIND_UNPROTECTED",
             Self::OtherVersion => "RISK_KIND_OTHER_VERSION",
             Self::OtherProject => "RISK_KIND_OTHER_PROJECT",
+            Self::Unsaved => "RISK_KIND_UNSAVED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2029,6 +2078,7 @@ impl RiskKind {
             "RISK_KIND_UNPROTECTED" => Some(Self::Unprotected),
             "RISK_KIND_OTHER_VERSION" => Some(Self::OtherVersion),
             "RISK_KIND_OTHER_PROJECT" => Some(Self::OtherProject),
+            "RISK_KIND_UNSAVED" => Some(Self::Unsaved),
             _ => None,
         }
     }
@@ -2210,6 +2260,7 @@ pub enum DataProgress {
     Planned = 0,
     Stopped = 1,
     Started = 2,
+    Copying = 3,
 }
 impl DataProgress {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2221,6 +2272,7 @@ impl DataProgress {
             Self::Planned => "DATA_PROGRESS_PLANNED",
             Self::Stopped => "DATA_PROGRESS_STOPPED",
             Self::Started => "DATA_PROGRESS_STARTED",
+            Self::Copying => "DATA_PROGRESS_COPYING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2229,6 +2281,7 @@ impl DataProgress {
             "DATA_PROGRESS_PLANNED" => Some(Self::Planned),
             "DATA_PROGRESS_STOPPED" => Some(Self::Stopped),
             "DATA_PROGRESS_STARTED" => Some(Self::Started),
+            "DATA_PROGRESS_COPYING" => Some(Self::Copying),
             _ => None,
         }
     }
@@ -2255,6 +2308,16 @@ pub mod control_client {
             self.0
                 .call(
                     "/swarm.control.v1.Control/UpdateCluster",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn finish_upgrade(
+            &self,
+            request: FinishUpgradeRequest,
+        ) -> Call<FinishUpgradeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/FinishUpgrade",
                     Requests::single(Box::new(request)),
                 )
         }
@@ -2968,6 +3031,11 @@ pub mod control_server {
             &self,
             request: Request<UpdateClusterRequest>,
         ) -> Result<Response<UpdateClusterResponse>, Status>;
+        /// Turns on the defaults of this release, which ends the way back to the previous one.
+        async fn finish_upgrade(
+            &self,
+            request: Request<FinishUpgradeRequest>,
+        ) -> Result<Response<FinishUpgradeResponse>, Status>;
         /// Returns the key that unlocks managers after a restart.
         async fn get_unlock_key(
             &self,
@@ -3166,7 +3234,7 @@ pub mod control_server {
             &self,
             request: Request<RollbackStackRequest>,
         ) -> Result<Response<RollbackStackResponse>, Status>;
-        /// Plans a rollback that also returns data, stores it with stopped services, or starts them again.
+        /// Plans or begins a rollback that also returns data, or reports its progress. The leader completes it.
         async fn rollback_stack_data(
             &self,
             request: Request<RollbackStackDataRequest>,
@@ -3312,6 +3380,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/UpdateCluster" => {
                     call.single(self, Self::update_cluster, one)
+                }
+                "/swarm.control.v1.Control/FinishUpgrade" => {
+                    call.single(self, Self::finish_upgrade, one)
                 }
                 "/swarm.control.v1.Control/GetUnlockKey" => {
                     call.single(self, Self::get_unlock_key, one)

@@ -831,6 +831,9 @@ pub struct UpdateVolumeResponse {
 pub struct RemoveVolumeRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// Delete the data if the trash has no room for it.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeResponse {
@@ -939,6 +942,9 @@ pub struct SavedCopy {
     /// The deployment is a rollback.
     #[prost(bool, tag = "5")]
     pub is_rollback: bool,
+    /// The copy may share its unchanged files with an earlier one.
+    #[prost(bool, tag = "6")]
+    pub shares_files: bool,
 }
 /// A volume with its files on the node, which an entry could replace.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -947,18 +953,20 @@ pub struct PresentVolume {
     pub name: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
     pub stack: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(uint64, tag = "3")]
-    pub created_at: u64,
     #[prost(bool, tag = "4")]
     pub is_in_use: bool,
     #[prost(bool, tag = "5")]
     pub has_local_user: bool,
-    /// The entry from which it was restored, until a container mounts it.
-    #[prost(message, optional, tag = "6")]
-    pub restored: ::core::option::Option<TrashEntry>,
+    /// A service uses it, or would use it with more replicas.
+    #[prost(bool, tag = "7")]
+    pub is_owned: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListTrashRequest {}
+pub struct ListTrashRequest {
+    /// Do not measure the entries, which takes long if they have many files.
+    #[prost(bool, tag = "1")]
+    pub without_sizes: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTrashResponse {
     /// The oldest entry comes first.
@@ -996,7 +1004,6 @@ pub mod restore_from_trash_request {
     pub enum Mode {
         Fail = 0,
         Replace = 1,
-        Rollback = 2,
     }
     impl Mode {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1007,7 +1014,6 @@ pub mod restore_from_trash_request {
             match self {
                 Self::Fail => "FAIL",
                 Self::Replace => "REPLACE",
-                Self::Rollback => "ROLLBACK",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1015,7 +1021,6 @@ pub mod restore_from_trash_request {
             match value {
                 "FAIL" => Some(Self::Fail),
                 "REPLACE" => Some(Self::Replace),
-                "ROLLBACK" => Some(Self::Rollback),
                 _ => None,
             }
         }
@@ -1213,13 +1218,13 @@ pub struct CompareFilesResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StageFilesResponse {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SaveVolumesRequest {
     #[prost(string, tag = "1")]
     pub stack: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "2")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Ignore the limits for size and time, allow a longer pause, and only respond when the copies are on the disk.
+    /// Allow a longer pause.
     #[prost(bool, tag = "3")]
     pub is_unlimited: bool,
     /// Only measure the volumes.
@@ -1227,7 +1232,70 @@ pub struct SaveVolumesRequest {
     pub dry_run: bool,
     #[prost(message, optional, tag = "5")]
     pub saved: ::core::option::Option<SavedCopy>,
+    /// By the ID of a task, the shell command that runs in it before the pause.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub commands: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// With a random number, each step waits for an AdvanceSaveRequest.
+    #[prost(uint64, optional, tag = "7")]
+    pub meeting: ::core::option::Option<u64>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceSaveRequest {
+    #[prost(uint64, tag = "1")]
+    pub meeting: u64,
+    #[prost(enumeration = "advance_save_request::Step", tag = "2")]
+    pub step: i32,
+}
+/// Nested message and enum types in `AdvanceSaveRequest`.
+pub mod advance_save_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Step {
+        Reserved = 0,
+        Copied = 1,
+        Paused = 2,
+        Ended = 3,
+    }
+    impl Step {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Reserved => "RESERVED",
+                Self::Copied => "COPIED",
+                Self::Paused => "PAUSED",
+                Self::Ended => "ENDED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "RESERVED" => Some(Self::Reserved),
+                "COPIED" => Some(Self::Copied),
+                "PAUSED" => Some(Self::Paused),
+                "ENDED" => Some(Self::Ended),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdvanceSaveResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SaveVolumesResponse {
     /// Volumes that only have the files of the project are left out.
@@ -1249,6 +1317,9 @@ pub struct SaveResult {
     /// The reason why it was not saved.
     #[prost(string, optional, tag = "3")]
     pub omission: ::core::option::Option<::prost::alloc::string::String>,
+    /// The durable copy in the trash.
+    #[prost(message, optional, tag = "4")]
+    pub entry: ::core::option::Option<TrashEntry>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveStackVolumesRequest {
@@ -1938,6 +2009,16 @@ pub mod volumes_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn advance_save(
+            &self,
+            request: AdvanceSaveRequest,
+        ) -> Call<AdvanceSaveResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/AdvanceSave",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn compare_files(
             &self,
             requests: impl Stream<Item = ProjectFilesRequest> + Send + 'static,
@@ -2061,6 +2142,11 @@ pub mod volumes_server {
             &self,
             request: Request<SaveVolumesRequest>,
         ) -> Result<Response<SaveVolumesResponse>, Status>;
+        /// Lets a save take its next step, and responds when it has. Several nodes thus pause at one moment.
+        async fn advance_save(
+            &self,
+            request: Request<AdvanceSaveRequest>,
+        ) -> Result<Response<AdvanceSaveResponse>, Status>;
         /// Tells what the files of a project would change in the volume of a mounted path.
         async fn compare_files(
             &self,
@@ -2126,6 +2212,9 @@ pub mod volumes_server {
                     call.single(self, Self::import_from_docker, one)
                 }
                 "/swarm.daemon.v1.Volumes/Save" => call.single(self, Self::save, one),
+                "/swarm.daemon.v1.Volumes/AdvanceSave" => {
+                    call.single(self, Self::advance_save, one)
+                }
                 "/swarm.daemon.v1.Volumes/CompareFiles" => {
                     call.stream(self, Self::compare_files, one)
                 }

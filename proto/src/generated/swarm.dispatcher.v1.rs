@@ -784,6 +784,8 @@ pub struct BackupOrder {
     pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
     #[prost(string, repeated, tag = "13")]
     pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "14")]
+    pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreTestOrder {

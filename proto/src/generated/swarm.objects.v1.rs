@@ -186,6 +186,38 @@ pub struct Deployment {
     /// Present for the rollback of a stack that also returns its data.
     #[prost(message, optional, tag = "11")]
     pub data: ::core::option::Option<DataReturn>,
+    /// Absent for a service, and for a stack whose client has not named its copies.
+    #[prost(message, optional, tag = "12")]
+    pub saving: ::core::option::Option<Saving>,
+}
+/// The data that was saved just before a deployment of a stack.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Saving {
+    /// The deployment could change data.
+    #[prost(bool, tag = "1")]
+    pub is_release: bool,
+    #[prost(message, repeated, tag = "2")]
+    pub copies: ::prost::alloc::vec::Vec<ReturnedVolume>,
+}
+/// The part of a move that makes it a part of a return of a stack's data.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReturnOrder {
+    #[prost(string, tag = "1")]
+    pub stack: ::prost::alloc::string::String,
+    /// A random number, which all moves of one return share.
+    #[prost(uint64, tag = "2")]
+    pub attempt: u64,
+    /// The numbers of the deployment that it replaces, and of the one to which it returns.
+    #[prost(uint64, tag = "3")]
+    pub present: u64,
+    #[prost(uint64, tag = "4")]
+    pub target: u64,
+    #[prost(message, optional, tag = "5")]
+    pub author: ::core::option::Option<super::super::events::v1::Author>,
+    #[prost(message, optional, tag = "6")]
+    pub deployer: ::core::option::Option<Confinement>,
+    #[prost(message, repeated, tag = "7")]
+    pub copies: ::prost::alloc::vec::Vec<ReturnedVolume>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DataReturn {
@@ -1215,6 +1247,9 @@ pub struct Cluster {
     pub backups: ::core::option::Option<Backups>,
     #[prost(message, optional, tag = "230")]
     pub notifications: ::core::option::Option<Notifications>,
+    /// This release has created the swarm, or has finished its upgrade.
+    #[prost(bool, tag = "231")]
+    pub is_settled: bool,
 }
 /// Volumes that move together. The phase says which copy is valid.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2270,6 +2305,8 @@ pub struct Backups {
     pub is_drill: bool,
     #[prost(bool, tag = "8")]
     pub skips_tests: bool,
+    #[prost(bool, tag = "9")]
+    pub saves_all: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSubject {
@@ -2468,6 +2505,8 @@ pub struct Restore {
     pub migrations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "9")]
     pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "10")]
+    pub stack_return: ::core::option::Option<ReturnOrder>,
 }
 /// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -123,6 +123,7 @@ fn notifications() -> types::cluster::Notifications {
 #[test]
 fn cluster_roundtrips() {
     let cluster = Cluster {
+        is_settled: true,
         id: ClusterId::from_number(1),
         acme_account: None,
         notifications: notifications(),
@@ -207,6 +208,15 @@ fn restore() -> Restore {
         repeats_migrations: true,
         migrations: vec!["shop_migrate".into()],
         paths: ["/srv".into()].into(),
+        stack_return: Some(types::deployment::ReturnOrder {
+            stack: "shop".into(),
+            attempt: 7,
+            present: 3,
+            target: 2,
+            author: Some(types::Author { user: "client ci".into(), ..Default::default() }),
+            deployer: Some(types::deployer::Confinement::default()),
+            copies: vec![],
+        }),
     }
 }
 
@@ -253,6 +263,7 @@ fn backups() -> Backups {
         lines: vec![Timestamp(0), Timestamp(4)],
         is_drill: true,
         skips_tests: true,
+        saves_all: true,
     }
 }
 

@@ -277,6 +277,7 @@ fn service_roundtrips() {
                 changes: SecretBytes::new(vec![7]),
                 commit: Some(types::deployment::Commit { hash: "5a".into(), has_changes: true }),
                 data: Some(types::deployment::DataReturn { target: 2, volumes: vec![] }),
+                saving: Some(types::deployment::Saving { is_release: true, copies: vec![] }),
             }),
             is_stopped: true,
         };

@@ -80,6 +80,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(raft::NOTIFY_REMOVED, MANAGERS),
         unrecorded(control::GET_CLUSTER, READ),
         in_raft_log(control::UPDATE_CLUSTER, WRITE),
+        in_raft_log(control::FINISH_UPGRADE, WRITE),
         recorded(control::GET_UNLOCK_KEY, WRITE, Daemon),
         in_raft_log(control::ROTATE_ROOT, WRITE),
         in_raft_log(control::ROTATE_JOIN_TOKEN, WRITE),
@@ -264,6 +265,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         named(volumes::IMPORT_FROM_DOCKER, ANY_NODE, Volume, |request| request.name),
         // The node limits a deployer to the volumes of its stacks.
         named(volumes::SAVE, RUN_IN_STACK, Volume, |request| request.names.join(" ")),
+        unrecorded(volumes::ADVANCE_SAVE, RUN_IN_STACK),
         unrecorded(volumes::COMPARE_FILES, RUN_IN_STACK),
         named(volumes::STAGE_FILES, RUN_IN_STACK, Volume, |request| request.volume),
         named(volumes::REMOVE_OF_STACK, RUN_IN_STACK, Volume, |request| request.stack),

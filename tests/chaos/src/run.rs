@@ -10,6 +10,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 mod convergence;
 mod deployer;
+mod diary;
 mod end;
 mod failover;
 mod faults;
@@ -36,6 +37,7 @@ use harness::clients::Client;
 
 use self::books::Team;
 use self::cluster::Cluster;
+use self::diary::Diary;
 use self::faults::Injector;
 use self::operator::{Duty, Operator};
 use self::wiki::Author;
@@ -135,12 +137,13 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     if is_long(schedule) {
         truth::install(cluster)?;
     }
+    let mut diary = is_long(schedule).then(|| Diary::install(cluster)).transpose()?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
     let mut injector = Injector::new(cluster)?;
     cluster.history().epoch = UNIX_EPOCH.elapsed()?; // The Unix time at which the clock starts.
     cluster.clock.start();
 
-    run_users(cluster, schedule, &mut injector, &mut author, &mut team)?;
+    run_users(cluster, schedule, &mut injector, &mut author, &mut team, &mut diary)?;
     cluster.ensure_not_aborted()?;
     end::record_final_state(cluster);
     injector.restore_nodes()?;
@@ -148,6 +151,7 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     cluster.print("removing the application");
     if is_long(schedule) {
         cluster.record_error("removal", truth::remove(cluster));
+        cluster.record_error("removal", diary::remove(cluster));
     }
     cluster.record_error("removal", application::remove(cluster));
     resources::record_final_counts(cluster, &baseline);
@@ -164,6 +168,7 @@ fn run_users(
     injector: &mut Injector<'_>,
     author: &mut Author<'_>,
     team: &mut Team<'_>,
+    diary: &mut Option<Diary<'_>>,
 ) -> Result<()> {
     let is_over = AtomicBool::new(false);
     let is_healed = AtomicBool::new(false);
@@ -180,6 +185,7 @@ fn run_users(
         std::thread::scope(|scope| {
             scope.spawn(|| author.run(&is_healed));
             scope.spawn(|| team.run(&is_healed));
+            scope.spawn(|| diary.as_mut().map(|own| own.run(&is_healed)));
             if is_long(schedule) {
                 scope.spawn(|| truth::break_until_reported(cluster, Subject::Kiosk, &is_healed));
                 scope.spawn(|| truth::break_until_reported(cluster, Subject::Report, &is_healed));
@@ -192,6 +198,8 @@ fn run_users(
         })?;
         std::thread::scope(|scope| {
             scope.spawn(|| cluster.record_error("the last edition of the wiki", author.finish()));
+            let mut last_round = || diary.as_mut().map_or(Ok(()), Diary::finish);
+            scope.spawn(move || cluster.record_error("the last return of diary", last_round()));
             cluster.record_error("the last releases of books", team.finish());
         });
         convergence::wait(cluster);

@@ -212,6 +212,8 @@ crash_task() {
     task=$(swarmctl service ps -q --filter desired-state=running "$service" | sed -n 1p)
     swarmctl kill "$task"
     while swarmctl service ps -q --filter desired-state=running "$service" | grep -x "$task" > /dev/null; do sleep 0.2; done
+    # An update would replace a successor that has not started yet.
+    [ "$service" != forum_web ] || until swarmctl service ls --filter name=forum_web --format '{{.Replicas}}' | grep -E '^([0-9]+)/\1' > /dev/null; do sleep 0.2; done
 }
 
 # What the team does with the members. The first deployment of their stack sets the variable `quorum_checked`.

@@ -25,6 +25,10 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
             }
             Action::Rollout { .. } => matches!(planner, "orchestrator" | "results"),
             Action::Scale { .. } => planner == "autoscaler",
+            // It starts a stack whose data has returned.
+            Action::Update(Object::Service(new)) if planner == "volume mover" => {
+                state.service(new.id).is_some_and(|stored| stored.is_stopped && !new.is_stopped)
+            }
             Action::Update(Object::Service(_)) => {
                 matches!(planner, "orchestrator" | "job starter" | "rebalancer" | "error rates")
             }

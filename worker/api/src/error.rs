@@ -108,9 +108,10 @@ impl From<local::Error> for Error {
             | Cause::Invalid(_)
             | Cause::InvalidNetworks(_) => ErrorKind::Invalid,
             Cause::NameInUse { .. } => ErrorKind::Exists,
-            Cause::Conflict { .. } | Cause::OwnedVolume { .. } | Cause::Removing(_) => {
-                ErrorKind::Conflict
-            }
+            Cause::Conflict { .. }
+            | Cause::OwnedVolume { .. }
+            | Cause::SecondServer { .. }
+            | Cause::Removing(_) => ErrorKind::Conflict,
             Cause::Start { exit_code, .. } => ErrorKind::NotStarted { exit_code },
             Cause::Stopping => ErrorKind::Unavailable,
             Cause::Runtime(_)
@@ -162,7 +163,9 @@ impl From<volume::Error> for Error {
             Cause::ProjectFiles(_) | Cause::Docker(_) | Cause::MissingPath(_) => {
                 ErrorKind::Conflict
             }
-            Cause::NoSpace { .. } | Cause::NoSpaceForPath { .. } => ErrorKind::NoSpace,
+            Cause::NoSpace { .. } | Cause::NoSpaceForPath { .. } | Cause::NoRoomInTrash(_) => {
+                ErrorKind::NoSpace
+            }
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {
                 ErrorKind::Conflict

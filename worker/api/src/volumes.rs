@@ -1,6 +1,7 @@
 //! The volumes of this machine.
 
 mod archives;
+pub mod command;
 mod paths;
 pub mod pause;
 mod project;
@@ -29,11 +30,15 @@ pub struct Volumes {
     /// Running exports, which unpause their containers even if the client disconnects.
     exports: TaskTracker,
     turns: project::Turns,
-    deliveries: Deliveries,
+    meetings: saving::Meetings,
 }
 
-/// It has a receiver for each save whose copies are on their way into the trash.
-type Deliveries = tokio::sync::watch::Sender<()>;
+/// The behavior of a removal if the trash has no room for the data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfTrashIsFull {
+    Refuse,
+    Delete,
+}
 
 impl Volumes {
     pub(crate) fn new(parts: &Parts) -> Self {
@@ -42,7 +47,7 @@ impl Volumes {
             parts: parts.containers.clone(),
             exports: TaskTracker::new(),
             turns: project::Turns::default(),
-            deliveries: Deliveries::default(),
+            meetings: saving::Meetings::default(),
         }
     }
 
@@ -121,10 +126,13 @@ impl Volumes {
     }
 
     /// Removes a volume that the user has named.
-    pub async fn remove(&self, name: &str) -> Result<Removed, Error> {
+    pub async fn remove(&self, name: &str, if_full: IfTrashIsFull) -> Result<Removed, Error> {
         self.store.adopt(name).await?;
         self.store.wait_for_release(name).await;
-        Ok(self.store.remove(name).await?)
+        Ok(match if_full {
+            IfTrashIsFull::Refuse => self.store.remove(name).await?,
+            IfTrashIsFull::Delete => self.store.force_removal(name).await?,
+        })
     }
 
     /// Gives up the data of a path that is missing, so that its tasks start on a new one.

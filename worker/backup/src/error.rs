@@ -15,7 +15,7 @@ pub enum Error {
     #[error("nothing can be saved: {0}")]
     OnlyRefusedPaths(String),
     #[error("the command in swarm.backup-command has failed")]
-    Command(#[from] CommandError),
+    Command(#[from] worker_api::volumes::command::CommandError),
     #[error(
         "the disk has no room for a second copy of the volumes: free some, save them during a \
          longer pause with copy=off,pause=5m, or leave out an absolute path with exclude=PATH"
@@ -38,17 +38,4 @@ pub enum Error {
     /// The containers cannot be paused or continued.
     #[error(transparent)]
     Pause(#[from] worker_api::Error),
-}
-
-/// The failure of the command that prepares a task for its backup.
-#[derive(Debug, thiserror::Error)]
-pub enum CommandError {
-    #[error("the task has ended")]
-    TaskEnded,
-    #[error("it has not ended within {0:?}")]
-    Timeout(Duration),
-    #[error("{}", types::program_output::failure(*code, output))]
-    Exit { code: i32, output: String },
-    #[error(transparent)]
-    Runtime(#[from] runtime::Error),
 }

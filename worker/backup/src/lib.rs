@@ -9,4 +9,4 @@ mod error;
 pub mod restic;
 
 pub use backups::{Backups, Parts, remove_leftovers};
-pub use error::{CommandError, Error};
+pub use error::Error;

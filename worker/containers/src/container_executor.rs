@@ -161,6 +161,16 @@ impl ContainerExecutor {
         &self.shared.volumes
     }
 
+    /// A task of this node, if it has named volumes or writes to a path.
+    pub fn task_with_data(&self, id: TaskId) -> Option<Arc<Task>> {
+        self.shared.volume_tasks.get(id)
+    }
+
+    /// The tasks that should run, and have named volumes or write to a path.
+    pub fn tasks_with_data(&self) -> Vec<Arc<Task>> {
+        self.shared.volume_tasks.runnable()
+    }
+
     pub fn networks(&self) -> &Networks {
         &self.shared.networks
     }

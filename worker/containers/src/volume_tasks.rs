@@ -9,25 +9,40 @@ use parking_lot::Mutex;
 use runtime::Runtime;
 use tokio::sync::watch;
 use types::container_spec::MountKind;
+use types::volume_layout::data_binds;
 use types::{Task, TaskId, TaskState};
 
 /// How long the start of a task waits for the previous task of its slot. It then fails with a
 /// temporary error, and the agent retries it.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The latest state of each task with named volumes, which the controller of the task publishes.
+/// The latest state of each task with data, which the controller of the task publishes.
 #[derive(Default)]
 pub(crate) struct VolumeTasks(Mutex<BTreeMap<TaskId, watch::Receiver<Arc<Task>>>>);
 
 impl VolumeTasks {
-    /// Adds a task if it has named volumes. The entry expires when the sender is dropped.
+    /// Adds a task if it has named volumes or writes to a path. The entry expires when the sender is dropped.
     pub(crate) fn add(&self, sender: &watch::Sender<Arc<Task>>) {
-        let id = sender.borrow().id;
-        if has_named_volumes(&sender.borrow()) {
+        let task = Arc::clone(&sender.borrow());
+        if has_named_volumes(&task) || data_binds(&task.spec.container).next().is_some() {
             let mut receivers = self.0.lock();
             receivers.retain(|_, receiver| has_controller(receiver));
-            receivers.insert(id, sender.subscribe());
+            receivers.insert(task.id, sender.subscribe());
         }
+    }
+
+    /// The tasks that should run.
+    pub(crate) fn runnable(&self) -> Vec<Arc<Task>> {
+        let receivers = self.0.lock();
+        let present = receivers.values().filter(|receiver| has_controller(receiver));
+        present
+            .map(|receiver| Arc::clone(&receiver.borrow()))
+            .filter(|task| task.is_runnable())
+            .collect()
+    }
+
+    pub(crate) fn get(&self, id: TaskId) -> Option<Arc<Task>> {
+        self.0.lock().get(&id).map(|receiver| Arc::clone(&receiver.borrow()))
     }
 
     /// Waits until the previous task of the same replica (slot) has stopped. The managers replace a

@@ -39,6 +39,12 @@ pub enum Error {
          a Compose project"
     )]
     OwnedVolume { volume: String, holder: String },
+    /// It would run the program of a task on the files of that task.
+    #[error(
+        "service {service} runs the same program on {data}, and a second one would corrupt it: scale \
+         the service to 0, mount it read-only, or accept that with --label swarm.accept=second-writer"
+    )]
+    SecondServer { service: String, data: String },
     /// Another request removes the container.
     #[error("removal of container {0} is already in progress")]
     Removing(String),

@@ -1,8 +1,13 @@
 //! Local containers that write to the volume of a service.
 
+use types::ContainerSpec;
+use types::backup::overlap;
 use types::container_spec::{Mount, MountKind};
 use types::local::{LocalSpec, OWN_HASH_LABEL, PROJECT_LABEL};
-use types::volume::{ANONYMOUS_LABEL, allows_many_writers};
+use types::risk::{RiskKind, RiskKinds};
+use types::service::labels::ACCEPT;
+use types::volume::{ANONYMOUS_LABEL, allows_many_writers, can_name};
+use types::volume_layout::data_binds;
 use volume::Volume;
 
 use crate::{Error, LocalContainers};
@@ -32,6 +37,34 @@ impl LocalContainers {
         Ok(())
     }
 
+    /// Fails if a task runs the same program on the same files. Other programs may mount them, because
+    /// that is the usual way to copy a volume.
+    pub(crate) fn check_second_server(&self, spec: &LocalSpec) -> Result<(), Error> {
+        let own = &spec.task.container;
+        let accepted = own.labels.get(ACCEPT).and_then(|kinds| kinds.parse::<RiskKinds>().ok());
+        if accepted.is_some_and(|kinds| kinds.0.contains(&RiskKind::SecondWriter)) {
+            return Ok(());
+        }
+        for task in self.shared.executor.tasks_with_data() {
+            let other = &task.spec.container;
+            if task.is_local() || !runs_same_program(own, other) {
+                continue;
+            }
+            let of_volumes = written_volumes(spec).filter(|mount| {
+                let is_same =
+                    |used: &Mount| !used.read_only && can_name(&used.source, &mount.source);
+                other.mounts.iter().any(is_same) && self.exclusive_volume(mount).is_some()
+            });
+            let of_paths = data_binds(own)
+                .filter(|mount| data_binds(other).any(|used| overlap(&used.source, &mount.source)));
+            if let Some(mount) = of_volumes.chain(of_paths).next() {
+                let service = task.service_name.to_string();
+                return Err(Error::SecondServer { service, data: mount.source.clone() });
+            }
+        }
+        Ok(())
+    }
+
     /// The existing volume of a mount, unless it is meant for several writers.
     fn exclusive_volume(&self, mount: &Mount) -> Option<Volume> {
         let volume = self.shared.executor.volumes().get(&mount.source).ok()?.volume;
@@ -39,6 +72,18 @@ impl LocalContainers {
             || volume.ownership().allows_many_writers(&volume.labels);
         (!is_shared).then_some(volume)
     }
+}
+
+/// To add options to the command of an image such as `postgres`, users repeat its name.
+fn runs_same_program(one: &ContainerSpec, other: &ContainerSpec) -> bool {
+    let repository = one.image.reference().map(|name| name.familiar_name()).unwrap_or_default();
+    let is_default = |spec: &ContainerSpec| match spec.words() {
+        [] => true,
+        [word] => repository.rsplit('/').next() == Some(word),
+        _ => false,
+    };
+    one.has_same_entrypoint(other)
+        && (one.words() == other.words() || (is_default(one) && is_default(other)))
 }
 
 /// Whether a container of Compose mounts a volume as its project's own, and not as an external one.
@@ -57,4 +102,28 @@ pub(crate) fn written_volumes(spec: &LocalSpec) -> impl Iterator<Item = &Mount> 
             && !mount.read_only
             && !mount.volume.labels.contains_key(ANONYMOUS_LABEL)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tool_from_the_image_of_a_server_is_another_program() {
+        let spec = |line: &str| {
+            let mut words = line.split(' ').map(str::to_owned);
+            let image = words.next().unwrap().into();
+            ContainerSpec { image, args: words.collect(), ..ContainerSpec::default() }
+        };
+        for (line, expected) in [
+            ("postgres:17", true),
+            ("postgres:16 -c fsync=off", true),
+            ("postgres:17 postgres -c fsync=off", true),
+            ("postgres:17 tar -czf /backup/db.tgz /data", false),
+            ("postgres:17 bash", false),
+            ("alpine", false),
+        ] {
+            assert_eq!(runs_same_program(&spec(line), &spec("postgres:17")), expected, "{line}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Sends the volumes of a move to its target node, if the managers have ordered that move.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -13,7 +14,9 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use types::NodeId;
+use types::deployment::ReturnOrder;
 use types::volume_move::{MoveOrder, MovePhase};
+use volume::Outgoing;
 
 use super::VolumeMoves;
 
@@ -44,24 +47,9 @@ impl VolumeTransfer for VolumeMoves {
             Ok(Some(order)) if may_read(&order, self.node, caller) => order,
             _ => return Err(Status::permission_denied("the source has no order for this move")),
         };
-        self.note_stopped_volume_users()
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
-        let waiting_since = Instant::now();
-        let outgoing = loop {
-            match self.volumes.begin_send(id, &order.volumes) {
-                // A scheduled backup reserves the volumes while it copies them.
-                Err(error)
-                    if error.is_temporary()
-                        && self.has_backups()
-                        && waiting_since.elapsed() < BACKUP_WAIT_MAX =>
-                {
-                    tokio::time::sleep(super::BUSY_PAUSE).await;
-                }
-                begun => {
-                    break begun.map_err(|error| Status::failed_precondition(chain(&error)))?;
-                }
-            }
+        let files = match order.restore.and_then(|restore| restore.stack_return) {
+            Some(part) => Files::Entries(part),
+            None => Files::Volumes(self.begin_send(id, &order.volumes).await?),
         };
         let (chunks, receiver) = mpsc::channel(CHUNKS_MAX);
         let target =
@@ -70,7 +58,11 @@ impl VolumeTransfer for VolumeMoves {
         // stream is incomplete.
         let send_volumes = move || {
             let writer = ChunkWriter { target: &target, chunk: Vec::new() };
-            if let Err(error) = outgoing.send(writer, || target.phase()) {
+            let sent = match files {
+                Files::Volumes(outgoing) => outgoing.send(writer, || target.phase()),
+                Files::Entries(part) => target.moves.volumes.send_entries(&part, writer),
+            };
+            if let Err(error) = sent {
                 // The target may have disconnected.
                 drop(target.send(Err(Status::aborted(chain(&error)))));
             }
@@ -83,11 +75,36 @@ impl VolumeTransfer for VolumeMoves {
     }
 }
 
-fn may_read(order: &MoveOrder, source: NodeId, caller: Option<NodeId>) -> bool {
-    order.restore.is_none()
-        && order.from == source
-        && Some(order.to) == caller
-        && order.phase == MovePhase::Copying
+impl VolumeMoves {
+    async fn begin_send(&self, id: u64, names: &BTreeSet<String>) -> Result<Outgoing, Status> {
+        self.note_stopped_volume_users()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let waiting_since = Instant::now();
+        loop {
+            match self.volumes.begin_send(id, names) {
+                // A scheduled backup reserves the volumes while it copies them.
+                Err(error)
+                    if error.is_temporary()
+                        && self.has_backups()
+                        && waiting_since.elapsed() < BACKUP_WAIT_MAX =>
+                {
+                    tokio::time::sleep(super::BUSY_PAUSE).await;
+                }
+                begun => return begun.map_err(|error| Status::failed_precondition(chain(&error))),
+            }
+        }
+    }
+}
+
+enum Files {
+    Volumes(Outgoing),
+    /// The copies in the trash of this node, whose volumes have moved since.
+    Entries(ReturnOrder),
+}
+
+fn may_read(order: &MoveOrder, node: NodeId, caller: Option<NodeId>) -> bool {
+    order.sender() == Some(node) && Some(order.to) == caller && order.phase == MovePhase::Copying
 }
 
 /// The stream to the target, for a thread that may block.

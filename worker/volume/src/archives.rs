@@ -9,7 +9,7 @@ use archive::{Descriptors, Ids, Node, Packer, TarReader, Tree};
 use files::failed_to;
 use rustix::fs::CWD;
 use tokio_util::sync::CancellationToken;
-use types::volume_trash::Disposal;
+use types::volume_trash::{Disposal, TrashReason};
 use types::{TaskId, Timestamp};
 
 use crate::Error;
@@ -200,7 +200,8 @@ impl Import {
         let existing = self.replaceable_volume()?;
         let new = Volume::new(default_settings(self.name()));
         let volume = self.new_properties(existing.as_ref(), new);
-        let replaced = self.store.commit_import(&volume, existing.as_ref())?;
+        let reason = TrashReason::ReplacedByImport;
+        let replaced = self.store.commit_import(&volume, existing.as_ref(), reason)?;
         self.publish(&volume, existing.as_ref())?;
         Ok(replaced)
     }
@@ -218,7 +219,6 @@ impl Import {
             imported_at: Some(Timestamp::now().0),
             // The fence of a forgotten move is a file in the old directory, and is removed with it.
             fence: None,
-            restored: None,
             ..existing.cloned().unwrap_or(Volume { owners, ..new })
         }
     }

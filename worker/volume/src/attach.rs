@@ -214,11 +214,6 @@ impl VolumeStore {
         };
         let volume = self.create(new).await?;
         check_stack(options, &volume)?;
-        if volume.restored.is_some() {
-            let store = self.clone();
-            let name = volume.name.clone();
-            blocking(move || store.forget_restored(&name)).await?;
-        }
         let copy = request.wants_copy();
         if volume.is_of_plugin() {
             let driver = &volume.driver;

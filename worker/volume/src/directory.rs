@@ -8,11 +8,10 @@ mod moves;
 mod owners;
 mod project;
 pub(crate) mod removed;
-mod trash;
+pub(crate) mod trash;
 
 use std::fs::Metadata;
 use std::io::{self, ErrorKind};
-use std::ops::ControlFlow;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -91,9 +90,8 @@ impl Directory {
             if !name.starts_with('.') {
                 let fence = self.read_fence(&name);
                 let owners = self.read_owners(&name);
-                let restored = self.read_restored(&name);
                 let volume = self.read_volume(name)?;
-                volumes.extend(volume.map(|volume| Volume { fence, owners, restored, ..volume }));
+                volumes.extend(volume.map(|volume| Volume { fence, owners, ..volume }));
             }
         }
         let tasks = self.root.join(TASKS);
@@ -283,22 +281,12 @@ pub(crate) fn occupied_bytes(metadata: &Metadata) -> u64 {
 
 /// Calls `on_entry` for everything below a directory, without following links.
 pub(crate) fn visit(dir: &Path, mut on_entry: impl FnMut(&Metadata)) {
-    visit_while(dir, |metadata| {
-        on_entry(metadata);
-        ControlFlow::Continue(())
-    });
-}
-
-/// Like [`visit`], until `on_entry` breaks.
-pub(crate) fn visit_while(dir: &Path, mut on_entry: impl FnMut(&Metadata) -> ControlFlow<()>) {
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         let Ok(entries) = std::fs::read_dir(dir) else { continue };
         for entry in entries.flatten() {
             if let Ok(metadata) = entry.metadata() {
-                if on_entry(&metadata).is_break() {
-                    return;
-                }
+                on_entry(&metadata);
                 if metadata.is_dir() {
                     dirs.push(entry.path());
                 }

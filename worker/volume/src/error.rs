@@ -69,6 +69,11 @@ pub enum Error {
         "{path} needs {needed_mib} MiB with a reserve, but its disk has only {free_mib} MiB free"
     )]
     NoSpaceForPath { path: String, needed_mib: u64, free_mib: u64 },
+    #[error(
+        "the disk has no room to keep volume {0} in the trash: free some space, or delete its data \
+         for good with `volume rm --force {0}`"
+    )]
+    NoRoomInTrash(String),
     #[error("the data of {0} is missing: mount its disk")]
     MissingPath(String),
     /// An absolute path cannot be saved or restored. The reason is a clause.

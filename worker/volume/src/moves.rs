@@ -22,6 +22,7 @@
 
 mod incoming;
 mod outgoing;
+mod returns;
 mod writeback;
 
 use std::collections::BTreeSet;
@@ -157,6 +158,7 @@ impl VolumeStore {
             let all_fenced = state.volumes.values().filter_map(with_fence);
             all_fenced.filter(|(_, fence)| fence.id == id).collect()
         };
+        let mark = directory.read_mark(id)?;
         for (mut volume, fence) in fenced {
             if fence.is_incoming && !is_switched {
                 directory.remove(&volume)?;
@@ -168,7 +170,10 @@ impl VolumeStore {
                 volume = self.rename(&volume.name, old_copy_name(&volume.name, id))?;
             }
             if let Some(name) = names.iter().find(|name| restored_name(name, id) == volume.name) {
-                self.set_aside(name, id)?;
+                self.set_aside(name, id, mark.is_some())?;
+                if mark.iter().flatten().any(|linked| linked == name) {
+                    self.discard_copies(name, "a return has taken its files")?;
+                }
                 volume = self.rename(&volume.name, name.clone())?;
             }
             // After a crash, the old copy must not have its former name without a fence.
@@ -180,12 +185,14 @@ impl VolumeStore {
                 self.report("move", &volume);
             }
         }
+        directory.remove_mark(id)?;
         shared.notify();
         Ok(())
     }
 
-    /// Gives a volume the name of an old copy, if it exists, so that a restored one can replace it.
-    fn set_aside(&self, name: &str, id: u64) -> Result<(), Error> {
+    /// Frees a name for a restored volume. The present one goes to the trash in a return, and
+    /// otherwise gets the name of an old copy.
+    fn set_aside(&self, name: &str, id: u64, is_return: bool) -> Result<(), Error> {
         let mut state = self.shared.lock();
         if state.is_in_use(name) || state.reserved.contains_key(name) {
             return Err(Error::Busy {
@@ -193,13 +200,16 @@ impl VolumeStore {
                 reason: "it is still in use".to_owned(),
             });
         }
-        if !state.volumes.contains_key(name) {
-            return Ok(());
-        }
+        let Some(present) = state.volumes.get(name).cloned() else { return Ok(()) };
         // No container may start with the volume while it gets its new name.
         let _reservation = Reservation::new(&self.shared, &mut state, name, Purpose::Import)?;
         drop(state);
-        self.rename(name, old_copy_name(name, id)).map(drop)
+        if !is_return {
+            return self.rename(name, old_copy_name(name, id)).map(drop);
+        }
+        self.keep_rolled_back(&present)?;
+        self.shared.lock().volumes.remove(name);
+        Ok(())
     }
 
     /// The caller must exclude other writers, and sync the directory of all volumes.

@@ -110,7 +110,7 @@ impl VolumeStore {
     }
 
     /// The path without symbolic links, unless it may be neither saved nor replaced. Blocks.
-    fn checked(&self, path: &str) -> Result<PathBuf, Error> {
+    pub(crate) fn checked(&self, path: &str) -> Result<PathBuf, Error> {
         let resolved = resolve(Path::new(path)).map_err(failed_to("open", Path::new(path)))?;
         let refuse = |mut reason: String| {
             if resolved != Path::new(path) {

@@ -1,5 +1,5 @@
-//! Keeps a reserve of the disk free for the containers. The trash gives way first, and then the
-//! shadows of backups.
+//! Keeps a reserve of the disk free for the containers. Older copies in the trash give way first,
+//! and then the shadows of backups. The other entries stay until half of the reserve is gone.
 
 mod watch;
 

@@ -10,11 +10,10 @@ pub(crate) mod cache;
 pub(crate) mod space;
 
 use std::io::{self, BufReader, BufWriter, Write};
-use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use archive::mirror::{Clones, Receiver, Sender};
+use archive::mirror::{Base, Clones, FILE_NAME, Receiver, Sender};
 use files::failed_to;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
@@ -88,6 +87,8 @@ pub(crate) struct Mirror {
     path: PathBuf,
     is_file: bool,
     has_clones: bool,
+    /// Set for a copy in the trash, which ends before it takes from the reserve of this store.
+    store: Option<VolumeStore>,
     sender: Sender,
     receiver: Receiver,
 }
@@ -105,9 +106,10 @@ impl Mirror {
             Receiver::new(&path, &replaced_dirs, &format!("the copy of volume {volume}"))?;
         Ok(Self {
             source,
-            path: if is_file { path.join("file") } else { path },
+            path: if is_file { path.join(FILE_NAME) } else { path },
             is_file,
             has_clones: clones.is_some(),
+            store: None,
             sender: sender.with_clones(clones.clone()),
             receiver: receiver.with_clones(clones),
         })
@@ -118,14 +120,17 @@ impl Mirror {
         self.source == source && self.is_file == source.is_file()
     }
 
-    /// A single file is only copied in the last pass, which would otherwise read all of it anyway.
-    fn copy_file(&self) -> io::Result<()> {
-        let metadata = self.source.metadata()?;
-        std::fs::copy(&self.source, &self.path)?;
-        chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
-        // A change of the owner clears the bits setuid and setgid.
-        std::fs::set_permissions(&self.path, metadata.permissions())?;
-        std::fs::File::open(&self.path)?.set_modified(metadata.modified()?)
+    pub(crate) fn with_base(self, base: Option<Base>) -> Self {
+        let sender = self.sender.with_base(base.clone());
+        Self { sender, receiver: self.receiver.with_base(base), ..self }
+    }
+
+    pub(crate) fn for_trash(self, store: &VolumeStore) -> Self {
+        Self { store: Some(store.clone()), ..self }
+    }
+
+    pub(crate) fn stamps(&self) -> Vec<u8> {
+        self.sender.stamps()
     }
 
     /// The space that a copy of such files does not share with them.
@@ -134,14 +139,13 @@ impl Mirror {
     }
 
     pub(crate) fn catch_up(&mut self, stop: &CancellationToken) -> Result<(), Error> {
-        if self.is_file {
-            return Ok(());
-        }
         let quick_pass = if self.has_clones { QUICK_CLONING_PASS } else { QUICK_PASS };
         let mut previous_time = Duration::MAX;
         for _ in 0..PASSES_MAX {
             let start = Instant::now();
-            self.pass((self.has_clones || previous_time >= LONG_PASS).then(now_secs), stop)?;
+            // The next copy in the trash only shares the files that a sync has settled.
+            let syncs = self.has_clones || self.store.is_some() || previous_time >= LONG_PASS;
+            self.pass(syncs.then(now_secs), stop)?;
             let time = start.elapsed();
             // Passes do not become shorter if the same large files keep changing.
             if time < quick_pass || time > previous_time / 2 {
@@ -153,9 +157,6 @@ impl Mirror {
     }
 
     pub(crate) fn finish(&mut self, stop: &CancellationToken) -> Result<(), Error> {
-        if self.is_file {
-            return Ok(self.copy_file().map_err(failed_to("copy", &self.source))?);
-        }
         self.pass(None, stop)?;
         Ok(self.receiver.finish()?)
     }
@@ -165,12 +166,13 @@ impl Mirror {
     fn pass(&mut self, time_secs: Option<i64>, stop: &CancellationToken) -> Result<(), Error> {
         let Self { sender, receiver, .. } = self;
         let source = &self.source;
+        let store = self.store.as_ref();
         let (reader, pipe) = io::pipe().map_err(failed_to("copy", source))?;
         std::thread::scope(|scope| {
             let sending = std::thread::Builder::new()
                 .spawn_scoped(scope, || {
                     let mut writer =
-                        BufWriter::with_capacity(BUFFER_BYTES, Stoppable { pipe, stop });
+                        BufWriter::with_capacity(BUFFER_BYTES, Stoppable { pipe, stop, store });
                     sender.pass(source, time_secs, &mut writer)?;
                     writer.flush()
                 })
@@ -191,12 +193,18 @@ impl Mirror {
 struct Stoppable<'a> {
     pipe: io::PipeWriter,
     stop: &'a CancellationToken,
+    store: Option<&'a VolumeStore>,
 }
 
 impl Write for Stoppable<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.stop.is_cancelled() {
             return Err(io::Error::other("the copy was stopped"));
+        }
+        if let Some(store) = self.store
+            && !store.free_cheap_entries().map_err(io::Error::other)?
+        {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         self.pipe.write(bytes)
     }

@@ -40,7 +40,7 @@ use crate::{Error, local};
 #[derive(Clone, Debug)]
 pub struct VolumeStore {
     pub(crate) shared: Arc<Shared>,
-    events: Journal,
+    pub(crate) events: Journal,
 }
 
 #[derive(Debug)]

@@ -14,6 +14,7 @@
 //! The age of an entry comes from a clock that only runs while the daemon does. The date of the
 //! machine therefore expires nothing.
 
+pub(crate) mod copies;
 mod entries;
 mod policy;
 mod restore;
@@ -29,6 +30,7 @@ use types::id::{OsRandom, RandomSource as _};
 use types::stack::STACK_LABEL;
 use types::volume_trash::{TrashEntry, TrashReason};
 
+pub(crate) use self::policy::Worth;
 use crate::directory::Directory;
 use crate::volume::Volume;
 
@@ -49,6 +51,31 @@ pub(crate) struct Record {
     /// Whether a prune has removed the volume, so that no user has given up its data.
     #[serde(default)]
     is_pruned: bool,
+    /// Set for a copy that can share its files with others.
+    #[serde(default)]
+    content: Option<Content>,
+}
+
+impl Record {
+    fn is_copy_of(&self, volume: &str) -> bool {
+        self.entry.saved.is_some() && self.entry.volume == volume
+    }
+
+    /// Whether it has gone with a task or in a prune, so that no user knows its ID.
+    fn is_unwanted(&self) -> bool {
+        self.is_pruned || self.entry.task.is_some()
+    }
+}
+
+/// The files of a volume or a path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Content {
+    /// The space that they occupy.
+    pub bytes: u64,
+    /// The space that a copy takes on the disk of the volumes. Clones take none.
+    pub(crate) copied_bytes: u64,
+    /// Whether the path is a single file.
+    pub(crate) is_file: bool,
 }
 
 #[derive(Debug)]
@@ -108,6 +135,13 @@ impl Trash {
         self.entries.lock().iter().map(|kept| kept.record.clone()).collect()
     }
 
+    /// The entry that gives way first, if it has at most this worth.
+    pub(crate) fn next_to_go(&self, worth: Worth) -> Option<Record> {
+        let records = self.records();
+        let first = policy::ranked(&records).into_iter().next();
+        first.filter(|(own, _)| *own <= worth).map(|(_, record)| record.clone())
+    }
+
     fn new_record(&self, volume: &Volume, reason: TrashReason) -> Record {
         Record {
             entry: TrashEntry {
@@ -122,6 +156,7 @@ impl Trash {
             is_short_lived: is_short_lived(volume),
             is_confined: volume.labels.contains_key(CONFINED_LABEL),
             is_pruned: false,
+            content: None,
         }
     }
 }

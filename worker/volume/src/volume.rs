@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use types::volume::{DriverConfig, LOCAL_DRIVER, is_valid_volume_name, plugin_name};
 use types::volume_owner::Ownership;
-use types::volume_trash::{Disposal, TrashEntry};
+use types::volume_trash::Disposal;
 use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
@@ -67,9 +67,6 @@ pub struct Volume {
     /// It has its own file too.
     #[serde(skip)]
     pub(crate) owners: OwnerRecord,
-    /// The entry of the trash that it was, until a container mounts it. It has its own file.
-    #[serde(skip)]
-    pub(crate) restored: Option<Box<TrashEntry>>,
 }
 
 /// While a volume moves between nodes, both have a copy. A fence forbids containers to use a copy
@@ -98,7 +95,6 @@ impl Volume {
             task: None,
             fence: None,
             owners: OwnerRecord::NONE,
-            restored: None,
         }
     }
 

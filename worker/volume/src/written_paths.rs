@@ -27,7 +27,7 @@ pub(crate) struct WrittenPaths {
 pub(crate) struct Note {
     path: String,
     identity: Identity,
-    stack: Option<String>,
+    pub(crate) stack: Option<String>,
     /// For a path below `/tmp`, which a reboot may empty, the boot in which it was written.
     boot_id: Option<String>,
 }
@@ -91,7 +91,7 @@ impl WrittenPaths {
     }
 
     pub(crate) fn forget(&mut self, path: &str) {
-        self.notes.retain(|note| note.path != path);
+        self.notes.retain(|note| !Path::new(&note.path).starts_with(path));
         self.save();
     }
 

@@ -88,11 +88,11 @@ async fn removed_and_replaced_data_comes_back() {
     assert_eq!(read(&store, "db"), "first");
     let refused = store.restore_entry(&second, RestoreMode::Fail, None, None);
     assert!(matches!(refused, Err(Error::NotEmpty(_))), "{refused:?}");
-    let restored = store.restore_entry(&second, RestoreMode::Rollback, None, None).unwrap();
+    let restored = store.restore_entry(&second, RestoreMode::Replace, None, None).unwrap();
     let replaced = id_of(restored.replaced);
 
     let store = open(dir.path());
-    assert_eq!(entries(&store)[0].reason, TrashReason::ReplacedByRollback);
+    assert_eq!(entries(&store)[0].reason, TrashReason::ReplacedByRestore);
     let invalid = store.restore_entry(&replaced, RestoreMode::Fail, Some("../db"), None);
     assert!(matches!(invalid, Err(Error::InvalidName(_))), "{invalid:?}");
     store.restore_entry(&replaced, RestoreMode::Fail, Some("old"), None).unwrap();
@@ -101,7 +101,7 @@ async fn removed_and_replaced_data_comes_back() {
 }
 
 #[tokio::test]
-async fn restore_can_be_repeated_until_a_container_mounts_the_volume() {
+async fn restore_needs_an_unused_volume_and_takes_the_entry() {
     let (dir, store) = new_store();
     let id = remove_new(&store, named("db"), "old").await;
     store.create(named("db")).await.unwrap();
@@ -113,8 +113,6 @@ async fn restore_can_be_repeated_until_a_container_mounts_the_volume() {
     assert_eq!(restore(&store).unwrap().replaced, Disposal::NothingKept, "it was empty");
 
     let store = open(dir.path());
-    assert_eq!(store.list_trash(None).volumes[0].restored.as_ref().unwrap().id, id);
-    restore(&store).unwrap();
     assert!(entries(&store).is_empty());
     store.attach(task, "db.1", &[request("db")]).await.unwrap();
     assert!(matches!(restore(&open(dir.path())), Err(Error::NoEntry(_))));
@@ -173,7 +171,6 @@ async fn crash_loses_neither_a_volume_nor_an_entry() {
     // A removal or a restore has written its records, and has not renamed anything.
     let record = fs::read(kept.join(&id).join("entry.json")).unwrap();
     fs::write(store.root().join("db/entry.json"), &record).unwrap();
-    fs::write(kept.join(&id).join("restored.json"), json!(entries(&store)[0]).to_string()).unwrap();
     // The entry for the volume of a task still lacks the files.
     fs::create_dir(kept.join("task")).unwrap();
     fs::write(kept.join("task/entry.json"), &record).unwrap();
@@ -187,7 +184,6 @@ async fn crash_loses_neither_a_volume_nor_an_entry() {
     let mut listed = names(&store);
     listed.sort();
     assert_eq!(listed, ["db".to_owned(), format!("unknown-{damaged}")]);
-    assert_eq!(store.list_trash(None).volumes[0].restored, None);
     store.restore_entry(&damaged, RestoreMode::Fail, Some("found"), None).unwrap();
     let replaced = store.restore_entry(&id, RestoreMode::Replace, None, None).unwrap().replaced;
     let store = open(dir.path());
@@ -239,18 +235,18 @@ async fn external_volume_outlives_the_stack_that_has_created_it() {
     }
 }
 
-/// Writes files into `db` until the disk lacks its reserve, or an entry has given way.
-fn take_reserve(store: &VolumeStore) {
+fn write_to_db(store: &VolumeStore, bytes: usize) {
     let dir = store.get("db").unwrap().mountpoint.unwrap();
-    let count = entries(store).len();
-    while let spare_bytes @ 1.. = store.spare_bytes().unwrap()
-        && entries(store).len() == count
-    {
-        let bytes = usize::try_from(spare_bytes).unwrap().min(16 * MIB) + MIB;
-        let mut file = File::create(dir.join(dir.read_dir().unwrap().count().to_string())).unwrap();
-        file.write_all(&vec![1; bytes]).unwrap();
-        // Btrfs only counts the file once it has committed a transaction.
-        rustix::fs::syncfs(file).unwrap();
+    let mut file = File::create(dir.join(dir.read_dir().unwrap().count().to_string())).unwrap();
+    file.write_all(&vec![1; bytes]).unwrap();
+    // Btrfs only counts the file once it has committed a transaction.
+    rustix::fs::syncfs(file).unwrap();
+}
+
+/// Writes files into `db` until the disk lacks its reserve.
+fn take_reserve(store: &VolumeStore) {
+    while let spare_bytes @ 1.. = store.spare_bytes().unwrap() {
+        write_to_db(store, usize::try_from(spare_bytes).unwrap().min(16 * MIB) + MIB);
     }
 }
 
@@ -270,19 +266,27 @@ async fn oldest_entries_give_way_on_a_filling_disk() {
         create(&store, named("db"), "").await;
         rustix::fs::syncfs(File::open(disk.path()).unwrap()).unwrap();
         take_reserve(&store);
-        eventually("the reserve", || Ok(store.spare_bytes()? > 0)).unwrap();
+        store.keep_reserve().unwrap();
+        assert_eq!(names(&store).len(), 3, "{kind:?}: an only copy stays in half of the reserve");
+        let most_of_reserve = size_mib as usize * MIB / 18;
+        write_to_db(&store, most_of_reserve);
+        eventually("a deletion", || Ok(entries(&store).len() < 3)).unwrap();
+        store.keep_reserve().unwrap();
         assert_eq!(names(&store), ["second", "third"], "{kind:?}");
 
         let incoming = store.begin_receive(7, &["new".to_owned()].into()).unwrap();
         assert!(matches!(incoming.check_space(1 << 30), Err(Error::NoSpace { .. })));
         assert_eq!(names(&store).len(), 2, "{kind:?}: their removal would not have helped");
-        let before = store.spare_bytes().unwrap();
+        let free_bytes = || rustix::fs::statvfs(disk.path()).map(|fs| fs.f_bavail * fs.f_frsize);
+        let before = free_bytes().unwrap();
         let ids: Vec<String> = entries(&store).into_iter().map(|entry| entry.id).collect();
         assert_eq!(store.delete_entries(&ids).unwrap(), ids);
-        eventually("the space", || Ok(store.spare_bytes()? > before + (35 << 20))).unwrap();
+        eventually("the space", || Ok(free_bytes()? > before + (35 << 20))).unwrap();
 
         take_reserve(&store);
-        assert_eq!(store.remove("db").await.unwrap().disposal, Disposal::NoRoom, "{kind:?}");
+        write_to_db(&store, most_of_reserve);
+        assert!(matches!(store.remove("db").await, Err(Error::NoRoomInTrash(_))), "{kind:?}");
+        assert_eq!(store.force_removal("db").await.unwrap().disposal, Disposal::NoRoom);
         watcher.shutdown().await;
     }
 }

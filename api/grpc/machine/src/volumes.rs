@@ -12,11 +12,11 @@ use proto::rpc::{Responses, Streaming};
 use types::deployer::Confinement;
 use types::volume::DriverConfig;
 use types::volume_owner::Ownership;
-use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
+use worker_api::volumes::{IfTrashIsFull, NewVolume, VolumeSummary, Volumes};
 
 use self::docker::{find_docker_project, import_from_docker};
 use self::project::{compare_files, stage_files};
-use self::saving::save;
+use self::saving::{advance_save, save};
 use self::trash::{empty_trash, list_trash, restore_from_trash};
 use crate::service::{Reply, service};
 use crate::status;
@@ -38,6 +38,7 @@ service! {
         remove(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
         prune(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
         find_paths(wire::FindPathsRequest) -> wire::FindPathsResponse;
+        advance_save(wire::AdvanceSaveRequest) -> wire::AdvanceSaveResponse;
         empty_trash(wire::EmptyTrashRequest) -> wire::EmptyTrashResponse;
     }
     requests with metadata {
@@ -138,7 +139,8 @@ async fn remove(
         api.abandon_path(request.name).await.map_err(status::of)?;
         return Ok(wire::RemoveVolumeResponse::default());
     }
-    let removed = api.remove(&request.name).await.map_err(status::of)?;
+    let if_full = if request.force { IfTrashIsFull::Delete } else { IfTrashIsFull::Refuse };
+    let removed = api.remove(&request.name, if_full).await.map_err(status::of)?;
     let warnings = Vec::from_iter(removed.warning());
     Ok(wire::RemoveVolumeResponse { warnings, disposal: Some(removed.disposal.into()) })
 }

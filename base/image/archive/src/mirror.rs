@@ -16,7 +16,9 @@
 //! ```
 //!
 //! A copy on the same file system can share the blocks of large files instead: see [`Clones`].
+//! It can also share whole files with an earlier copy: see [`Base`].
 
+mod base;
 mod blocks;
 mod clones;
 mod frame;
@@ -33,9 +35,13 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Node;
 use crate::entry_path::DEPTH_MAX;
+pub use base::Base;
 pub use clones::Clones;
 pub use receiver::Receiver;
 pub use sender::Sender;
+
+/// The name that a single file has in the directory of its copy.
+pub const FILE_NAME: &str = "file";
 
 /// Hashes the name, type, mode, owner, size and modification time of each file in a directory,
 /// except sockets. The content of files is not read.

@@ -40,6 +40,25 @@ pub struct SavedPath {
     pub refusal: Option<String>,
 }
 
+impl SavedPath {
+    /// Larger data is only saved once its owner has named it.
+    pub const UNNAMED_BYTES_MAX: u64 = 10 << 30;
+
+    /// The result for a volume or a path that no user has named.
+    #[must_use]
+    pub fn unnamed(path: String, bytes: u64) -> Self {
+        let refusal = (bytes > Self::UNNAMED_BYTES_MAX)
+            .then(|| format!("it has {} GiB, and waits for your choice", bytes >> 30));
+        Self { path, bytes, refusal }
+    }
+
+    /// Whether it is only left out because it is large.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.refusal.is_some() && self.bytes > Self::UNNAMED_BYTES_MAX
+    }
+}
+
 /// The reason why a path can be neither saved nor restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum PathRefusal {

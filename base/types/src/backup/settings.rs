@@ -40,6 +40,7 @@ impl BackupSettings {
         let mut seen = vec![];
         PathOptions::parse(text)?;
         for (key, value) in options(text) {
+            let value = value.as_str();
             let within = |min, max| {
                 parse_within(value, min, max).map_err(|problem| format!("{key}: {problem}"))
             };
@@ -75,6 +76,15 @@ impl BackupSettings {
         Ok(settings)
     }
 
+    /// Checks a new value. A stored one stays in effect, also if a part of it has none.
+    pub fn check(text: &str) -> Result<(), String> {
+        let keep = Self::parse(text)?.keep;
+        if keep.is_zero() || keep >= super::DAY {
+            return Ok(());
+        }
+        Err("keep: it counts whole days, so use 0s or at least 1d: six months are 180d".to_owned())
+    }
+
     /// Whether the node keeps a second copy of the volumes.
     #[must_use]
     pub fn needs_copy(&self) -> bool {
@@ -102,7 +112,9 @@ impl PathOptions {
                 ("paths", _) => {
                     return Err(format!("paths: {value:?} is invalid: it must be on or off"));
                 }
-                ("exclude", _) if value.starts_with('/') => parsed.excluded.push(clean_path(value)),
+                ("exclude", _) if value.starts_with('/') => {
+                    parsed.excluded.push(clean_path(&value))
+                }
                 ("exclude", _) => {
                     return Err(format!(
                         "exclude: {value:?} is invalid: it must be an absolute path of the machine"
@@ -120,17 +132,30 @@ impl PathOptions {
     }
 }
 
-/// The keys in lowercase, with their values.
-fn options(text: &str) -> impl Iterator<Item = (String, &str)> {
-    text.split(',').map(str::trim).filter(|option| !option.is_empty()).map(|option| {
-        let (key, value) = option.split_once('=').unwrap_or((option, ""));
-        (key.trim().to_ascii_lowercase(), value.trim())
-    })
+/// The keys in lowercase, with their values. As in CSV, a comma between double quotes is a part of
+/// its value, and so is a doubled quote.
+fn options(text: &str) -> Vec<(String, String)> {
+    let has_pairs = text.matches('"').count().is_multiple_of(2);
+    let mut is_quoted = false;
+    let parts = text.split(|character| {
+        is_quoted ^= has_pairs && character == '"';
+        character == ',' && !is_quoted
+    });
+    let unquoted = |text: &str| {
+        let inner = text.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        inner.map_or_else(|| text.trim().to_owned(), |inner| inner.replace("\"\"", "\""))
+    };
+    let options = parts.map(unquoted).filter(|option| !option.is_empty()).map(|option| {
+        let (key, value) = option.split_once('=').unwrap_or((&option, ""));
+        (key.trim().to_ascii_lowercase(), unquoted(value))
+    });
+    options.collect()
 }
 
 /// Also accepts whole days, such as `30d`.
 fn parse_within(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
-    let duration = crate::duration::parse_with_days(text)?;
+    let duration = crate::duration::parse_with_days(text)
+        .map_err(|_| format!("{text:.40?} must be a duration such as 15m, 6h or 30d"))?;
     if duration < min {
         return Err(format!("it must be at least {min:?}"));
     }
@@ -143,6 +168,29 @@ fn parse_within(text: &str, min: Duration, max: Duration) -> Result<Duration, St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exclude_names_any_path() {
+        for (option, expected) in [
+            (r#"exclude="/srv/a b,c""#, "/srv/a b,c"),
+            (r#""exclude=/a,b""#, "/a,b"),
+            (r#"exclude="/a,""b""""#, r#"/a,"b""#),
+            (r#"exclude=/12" disks"#, r#"/12" disks"#),
+        ] {
+            let text = format!("{option},every=1h");
+            assert_eq!(BackupSettings::parse(&text), Ok(BackupSettings::HOURLY), "{option}");
+            assert_eq!(PathOptions::parse(&text).unwrap().excluded, [expected]);
+        }
+    }
+
+    #[test]
+    fn time_to_keep_without_an_effect_is_only_refused_in_a_new_value() {
+        BackupSettings::parse("every=1d,keep=6m").unwrap();
+        assert!(BackupSettings::check("every=1d,keep=6m").unwrap_err().contains("180d"));
+        for text in ["every=1d,keep=0s", "every=1d,keep=24h"] {
+            BackupSettings::check(text).unwrap();
+        }
+    }
 
     #[test]
     fn options_have_defaults_and_limits() {

@@ -3,15 +3,16 @@
 //!
 //! ```text
 //! Planned   the client selects a saved copy for each volume, and asks the user
-//! Stopped   one transaction stores the earlier specs, stops all services, and records the copies;
-//!           when the tasks have ended, the client lets the nodes exchange the volumes
-//! Started   the services start as in a first deployment, in the order of their dependencies
+//! Copying   the managers have stored moves, whose targets duplicate the copies while the stack runs
+//! Stopped   all duplicates are durable, so one transaction stores the earlier specs and stops them
+//! Started   the tasks have ended, so one transaction switches all moves and starts the services
 //! ```
 //!
-//! The specs keep their numbers of replicas, and the deployment has the selection. So any client
-//! can finish a return that another one has begun.
+//! The leader takes the last two steps, so the client only waits. A failure during `Copying` cancels
+//! all moves, and leaves the present deployment with its data.
 
-use super::{DataReturn, Outcome, Rollout, Working};
+use super::{DataReturn, Outcome, Rollout, Saving, Working};
+use crate::stack::saving::WrittenData;
 use crate::volume_view::VolumeView;
 use crate::{ChangePlan, Service, Timestamp};
 
@@ -19,21 +20,28 @@ use crate::{ChangePlan, Service, Timestamp};
 pub enum DataProgress {
     #[default]
     Planned,
+    Copying,
     Stopped,
     Started,
 }
 
-/// The state of a rollback with data, as the managers report it after each step.
+/// The state of a rollback with data, as the managers report it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DataRollback {
     pub plan: ChangePlan,
     pub progress: DataProgress,
+    /// That of the request, unless another return of the stack is under way.
+    pub attempt: u64,
     /// The number of the present deployment.
     pub present: u64,
     pub data: DataReturn,
+    /// The copies of the release that has followed the target. `None` if that has recorded none.
+    pub recorded: Option<Saving>,
     /// The creation times of the target, and of those following deployments whose data suits it too.
     pub suitable: Vec<Timestamp>,
-    /// The volumes that the services use now, or after the rollback.
+    /// The volumes and paths that the services write after the rollback.
+    pub written: Vec<WrittenData>,
+    /// Those of these volumes that could also return from a snapshot.
     pub volumes: Vec<VolumeView>,
 }
 

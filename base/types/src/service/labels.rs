@@ -34,6 +34,8 @@ pub const BACKUP_PATHS: &str = "swarm.backup-paths";
 pub const ACCEPT: &str = "swarm.accept";
 /// The paths in the container whose files may be lost, with commas between them.
 pub const DISPOSABLE: &str = "swarm.disposable";
+/// The paths in the container whose mounts need no copy before a release, and no backup.
+pub const UNSAVED: &str = "swarm.unsaved";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
@@ -42,7 +44,7 @@ const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 pub const BACKUP_IF_UNNAMED: &str = "swarm.backup-if-unnamed";
 
 /// The keys of all labels that are settings.
-pub const ALL: [&str; 12] = [
+pub const ALL: [&str; 13] = [
     ROUTE,
     UPDATE_LISTEN_TIMEOUT,
     UPDATE_STEPS,
@@ -54,6 +56,7 @@ pub const ALL: [&str; 12] = [
     BACKUP_COMMAND,
     ACCEPT,
     DISPOSABLE,
+    UNSAVED,
     WRITERS_LABEL,
 ];
 
@@ -106,9 +109,9 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
         ROUTE => route::list(value).map(drop),
         AUTOSCALE => Autoscale::parse(value).map(drop),
         REBALANCE => parse_boolean(value).map(drop),
-        BACKUP => BackupSettings::parse(value).map(drop),
+        BACKUP => BackupSettings::check(value),
         ACCEPT => value.parse::<RiskKinds>().map(drop),
-        DISPOSABLE if !value.split(',').all(|path| path.trim().starts_with('/')) => {
+        DISPOSABLE | UNSAVED if !value.split(',').all(|path| path.trim().starts_with('/')) => {
             Err("it must have absolute paths of the container, with commas between them".to_owned())
         }
         WRITERS_LABEL if value != "many" => Err("it must be many".to_owned()),
@@ -155,7 +158,7 @@ impl ServiceSpec {
         }
     }
 
-    /// The schedule on which nodes save the service's volumes.
+    /// The schedule in the service's label. Without the label, the swarm has a default.
     #[must_use]
     pub fn backup(&self) -> Option<BackupSettings> {
         self.setting(BACKUP, BackupSettings::parse)

@@ -31,3 +31,11 @@ impl TaskSpec {
 pub fn owning_stack(labels: &Labels) -> Option<&String> {
     labels.get(STACK_LABEL).or_else(|| labels.get(RUN_STACK_LABEL))
 }
+
+impl crate::deployer::Confinement {
+    /// Whether an object with these labels belongs to one of the stacks. Its name does not count.
+    #[must_use]
+    pub fn owns(&self, labels: &Labels) -> bool {
+        owning_stack(labels).is_some_and(|stack| self.has_stack(stack))
+    }
+}

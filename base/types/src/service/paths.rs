@@ -1,14 +1,14 @@
 //! The absolute paths that a schedule saves: the sources of writable bind mounts.
 //!
-//! A path can hold terabytes, so a schedule gains none by itself. When it begins, the managers note
-//! the paths of its service in the label [`BACKUP_PATHS`], which then stays as it is. The options
-//! `paths` and `exclude` change the selection.
+//! A path can hold terabytes, so a large one is only saved if it is *named*. When a schedule begins,
+//! the managers note the paths of its service in the label [`BACKUP_PATHS`], which then stays as it
+//! is. These are named, and with the option `paths=on` all others too.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::ServiceSpec;
-use super::labels::{BACKUP, BACKUP_PATHS};
+use super::labels::{BACKUP, BACKUP_PATHS, UNSAVED};
 use crate::backup::{PathOptions, PathRefusal};
 use crate::container_spec::{MountKind, clean_path};
 
@@ -27,24 +27,49 @@ impl ServiceSpec {
         written.filter(|mount| mount.kind == MountKind::Bind).map(|mount| clean_path(&mount.source))
     }
 
+    /// Whether the label [`UNSAVED`] names the mount of a volume or an absolute path.
+    #[must_use]
+    pub fn leaves_unsaved(&self, name: &str) -> bool {
+        let targets = self.labels.get(UNSAVED).into_iter().flat_map(|list| list.split(','));
+        let mut mounts = targets.filter_map(|target| self.task.container.mount_at(target.trim()));
+        mounts.any(|mount| match mount.kind {
+            MountKind::Bind => clean_path(&mount.source) == name,
+            _ => crate::volume::can_name(&mount.source, name),
+        })
+    }
+
     /// Those of [`Self::written_paths`] that a schedule could save.
     pub fn savable_paths(&self) -> impl Iterator<Item = String> {
         self.written_paths().filter(|path| PathRefusal::of(path).is_none())
     }
 
-    /// The paths that the schedule saves. None of them contains another one.
+    /// The paths that a schedule saves unless they are large. None of them contains another one.
     #[must_use]
     pub fn saved_paths(&self) -> BTreeSet<String> {
+        let is_off = self.labels.contains_key(BACKUP) && self.backup().is_none();
+        self.outer_paths(|_| !is_off)
+    }
+
+    /// The paths that the label's schedule saves, whatever their size.
+    #[must_use]
+    pub fn named_paths(&self) -> BTreeSet<String> {
+        let takes_all = self.path_options().takes_all;
+        self.outer_paths(|path| self.backup().is_some() && (takes_all || self.is_noted(path)))
+    }
+
+    fn outer_paths(&self, is_selected: impl Fn(&str) -> bool) -> BTreeSet<String> {
         let mut paths: BTreeSet<String> = self.savable_paths().collect();
-        if paths.is_empty() || self.backup().is_none() {
-            return BTreeSet::new();
-        }
-        let options = self.path_options();
-        paths.retain(|path| (options.takes_all || self.is_noted(path)) && !options.excludes(path));
+        paths.retain(|path| is_selected(path) && !self.leaves_out(path));
         let is_inner = |path: &&String| {
             paths.iter().any(|outer| outer != *path && Path::new(path).starts_with(outer))
         };
         paths.iter().filter(|path| !is_inner(path)).cloned().collect()
+    }
+
+    /// Whether its labels say that no backup shall have a path that it writes.
+    #[must_use]
+    pub fn leaves_out(&self, path: &str) -> bool {
+        self.path_options().excludes(path) || self.leaves_unsaved(path)
     }
 
     /// Whether the service had this path when its schedule began.
@@ -53,12 +78,12 @@ impl ServiceSpec {
         noted.is_some_and(|list| list.split(SEPARATOR).any(|other| other == path))
     }
 
-    /// Whether the schedule saves a path, or its options leave that path out.
+    /// Whether the labels name a path for the schedule, or leave it out.
     #[must_use]
     pub fn accounts_for(&self, path: &str) -> bool {
         let mounts = || self.written_paths().any(|own| Path::new(path).starts_with(own));
-        self.saved_paths().iter().any(|saved| Path::new(path).starts_with(saved))
-            || (self.path_options().excludes(path) && mounts())
+        self.named_paths().iter().any(|saved| Path::new(path).starts_with(saved))
+            || (self.leaves_out(path) && mounts())
     }
 
     /// Whether the service mounts something for which it can have the label `swarm.backup`.
@@ -111,7 +136,7 @@ mod tests {
     }
 
     fn saved(spec: &ServiceSpec) -> String {
-        Vec::from_iter(spec.saved_paths()).join(" ")
+        Vec::from_iter(spec.named_paths()).join(" ")
     }
 
     #[test]
@@ -130,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_schedule_gains_no_path_by_itself() {
+    fn existing_schedule_saves_a_later_path_without_naming_it() {
         let without_note = spec("every=1h", "/a");
         let mut begun = without_note.clone();
         begun.begin_backup_paths();
@@ -145,6 +170,7 @@ mod tests {
             updated.keep_backup_paths_of(present);
             rolled_back.keep_backup_of(present);
             assert_eq!([saved(&updated), saved(&rolled_back)], [expected; 2], "{label}");
+            assert_eq!(Vec::from_iter(updated.saved_paths()), ["/a", "/b"]);
         }
     }
 }

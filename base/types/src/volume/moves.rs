@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::backup::{Repository, Restore, RestoreKind};
+use crate::deployment::ReturnOrder;
 use crate::{NodeId, TaskId, Timestamp};
 
 /// Volumes that move together, because tasks need them on the same node.
@@ -26,7 +27,7 @@ pub struct VolumeMove {
     pub error: String,
     /// Time of the last change.
     pub changed_at: Timestamp,
-    /// Set if the target takes the data from a backup. It can then be the source itself.
+    /// Set if the target takes the data from a backup or a trash. It can then be the source itself.
     pub restore: Option<Restore>,
 }
 
@@ -58,6 +59,18 @@ impl VolumeMove {
         if self.phase == MovePhase::Switched { self.to } else { self.from }
     }
 
+    /// Set if it is a part of a return of a stack's data.
+    #[must_use]
+    pub fn return_order(&self) -> Option<&ReturnOrder> {
+        self.restore.as_ref()?.stack_return.as_ref()
+    }
+
+    /// The node that sends the files. `None` if they come from a snapshot.
+    #[must_use]
+    pub fn sender(&self) -> Option<NodeId> {
+        self.restore.as_ref().map_or(Some(self.from), Restore::trash_node)
+    }
+
     /// The absolute paths that a restore replaces on the target.
     pub fn replaced_paths(&self) -> impl Iterator<Item = &String> {
         let replacing = self.restore.iter().filter(|restore| restore.kind != RestoreKind::Copy);
@@ -80,11 +93,19 @@ pub struct MoveOrder {
     pub from: NodeId,
     pub to: NodeId,
     pub phase: MovePhase,
-    /// Address of the source; `None` if the managers know none.
+    /// Address of the [sender](Self::sender); `None` if the managers know none.
     pub addr: Option<IpAddr>,
     pub restore: Option<Restore>,
     /// Only set for the target of a restore.
     pub repository: Option<Repository>,
+}
+
+impl MoveOrder {
+    /// See [`VolumeMove::sender`].
+    #[must_use]
+    pub fn sender(&self) -> Option<NodeId> {
+        self.restore.as_ref().map_or(Some(self.from), Restore::trash_node)
+    }
 }
 
 /// The progress of a node in a move.

@@ -58,8 +58,11 @@ pub struct SavedCopy {
     /// Whether that deployment has not succeeded. It may then have changed the data, so this copy
     /// never displaces the one from before the first attempt.
     pub is_retry: bool,
-    /// Whether that deployment is a rollback, which can have left the changed data in place.
+    // previous release: without this field, its daemon cannot read the record of the entry.
     pub is_rollback: bool,
+    /// Whether the copy may share files with an earlier one. See [`crate::Cluster::is_settled`].
+    #[serde(default)]
+    pub shares_files: bool,
 }
 
 /// A volume with its files on the node, which an entry could replace.
@@ -67,13 +70,12 @@ pub struct SavedCopy {
 pub struct PresentVolume {
     pub name: String,
     pub stack: Option<String>,
-    pub created_at: Timestamp,
     /// Whether a task or a local container that may run mounts it.
     pub is_in_use: bool,
     /// Whether one of these is a local container.
     pub has_local_user: bool,
-    /// The entry from which it was restored, until a container mounts it.
-    pub restored: Option<TrashEntry>,
+    /// Whether a service uses it, or would use it with more replicas.
+    pub is_owned: bool,
 }
 
 /// The trash of a node, as one user may see it.
@@ -90,8 +92,6 @@ pub enum RestoreMode {
     #[default]
     Fail,
     Replace,
-    /// Replaces the files too. They then give way last when the disk fills up.
-    Rollback,
 }
 
 /// The fate of the files of a volume that was removed or replaced.

@@ -82,4 +82,6 @@ pub struct SwarmVolumes {
     pub volumes: Vec<VolumeView>,
     /// The risks that last until a user removes their cause.
     pub risks: Vec<Risk>,
+    /// By the name of a stack, the reason why the last return of its data has failed.
+    pub failed_returns: std::collections::BTreeMap<String, String>,
 }

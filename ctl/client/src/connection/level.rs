@@ -25,6 +25,10 @@ use crate::connection::consent::Consent;
 use crate::connection::stale::ControlChannel;
 use crate::output;
 
+/// The note after the first use of a feature that the previous release lacks.
+pub const RAISED_NOTE: &str = "The swarm now uses a feature of this release, so `swarmctl upgrade \
+    --rollback` is no longer possible.";
+
 /// The changes that `upgrade` and `node add` need, which contain no new settings.
 const ALWAYS_ALLOWED: [&str; 4] = [
     control::CREATE_JOIN_TOKEN.path,
@@ -62,10 +66,7 @@ impl Service<Request<Body>> for CheckedChannel {
             }
             let response = consent.send(inner, request).await?;
             if response.headers().contains_key(proto::RAISED_KEY) {
-                output::note(
-                    "The swarm now uses a feature of this release, so `swarmctl upgrade --rollback` \
-                     is no longer possible.",
-                );
+                output::note(RAISED_NOTE);
             }
             Ok(response)
         }

@@ -206,7 +206,7 @@ pub(super) async fn remove(
             output::note(format_args!("Volume {} remains: {user} uses it", volume.name));
             continue;
         }
-        let request = RemoveVolumeRequest { name: volume.name.clone() };
+        let request = RemoveVolumeRequest { name: volume.name.clone(), force: false };
         match connection.volumes()?.remove(request).await {
             Ok(removed) => {
                 output::note(format_args!("Volume {} removed", volume.name));

@@ -113,7 +113,7 @@ impl Restore {
                  scale them to 0 and use --replace, or use --as NAME"
             )));
         }
-        let request = RemoveVolumeRequest { name: name.clone() };
+        let request = RemoveVolumeRequest { name: name.clone(), force: false };
         match trash::on_node(connection, other.node).volumes()?.remove(request).await {
             Ok(removed) => {
                 output::note(format_args!("Removed the newer volume {name} on node {hostname}."));
@@ -209,8 +209,20 @@ pub(super) fn only<'a>(trash: &Trash, key: &str, found: &[Found<'a>]) -> Result<
     }
 }
 
-/// The other node on which a stack has created the volume again since the entry was made, or to
-/// which the volume has moved. If several nodes have the volume, they belong to several replicas.
+/// Fails if a restore of this entry on its own node would leave its services with another copy.
+pub fn check_no_successor(trash: &Trash, id: &str) -> Result<(), Error> {
+    let found = only(trash, id, &trash.with_id(id))?;
+    successor(trash, found).map_or(Ok(()), |other| {
+        Err(Error::Failed(format!(
+            "the services of volume {} use that of node {}: scale them to 0, and run `swarmctl \
+             volume restore --replace {id}`",
+            found.entry.volume, other.hostname
+        )))
+    })
+}
+
+/// The other node whose volume the services of the entry's stack use now, as after a new deployment
+/// or a move. If several nodes have the volume, they belong to several replicas.
 fn successor<'a>(trash: &'a Trash, Found { on, entry }: Found<'_>) -> Option<&'a NodeTrash> {
     let mut copies = trash.nodes.iter().filter_map(|node| {
         Some((node, node.volumes.iter().find(|volume| volume.name == entry.volume)?))
@@ -220,7 +232,7 @@ fn successor<'a>(trash: &'a Trash, Found { on, entry }: Found<'_>) -> Option<&'a
         && node.node != on.node
         && entry.stack.is_some()
         && copy.stack == entry.stack
-        && copy.created_at > entry.created_at;
+        && copy.is_owned;
     is_successor.then_some(node)
 }
 
@@ -283,22 +295,22 @@ mod tests {
     }
 
     #[test]
-    fn only_a_single_later_copy_of_the_stack_is_a_successor() {
-        // The nodes with a copy, with its stack and its time of creation.
+    fn only_a_single_used_copy_of_the_stack_is_a_successor() {
+        // The nodes with a copy, with its stack and whether a service owns it.
         for (copies, expected) in [
-            (&[(1, "shop", 200)][..], Some("n1")),
-            (&[(0, "shop", 200)], None),
-            (&[(1, "shop", 50)], None),
-            (&[(1, "blog", 200)], None),
-            (&[(1, "shop", 200), (2, "shop", 200)], None),
+            (&[(1, "shop", true)][..], Some("n1")),
+            (&[(0, "shop", true)], None),
+            (&[(1, "shop", false)], None),
+            (&[(1, "blog", true)], None),
+            (&[(1, "shop", true), (2, "shop", true)], None),
             (&[], None),
         ] {
             let mut nodes = vec![node(0, &[("01", "db")]), node(1, &[]), node(2, &[])];
-            for &(index, stack, time) in copies {
+            for &(index, stack, is_owned) in copies {
                 nodes[index].volumes.push(PresentVolume {
                     name: "db".to_owned(),
                     stack: Some(stack.to_owned()),
-                    created_at: Timestamp(time),
+                    is_owned,
                     ..PresentVolume::default()
                 });
             }

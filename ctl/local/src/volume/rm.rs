@@ -17,7 +17,7 @@ pub struct Rm {
     /// Volume name
     #[arg(required = true, value_name = "VOLUME")]
     volumes: Vec<String>,
-    /// Do not error if the volume does not exist
+    /// Ignore a missing volume, and delete the data if the disk has no room for it in the trash
     #[arg(short, long)]
     force: bool,
 }
@@ -28,7 +28,7 @@ impl Rm {
         let mut errors = vec![];
         let mut disposals = vec![];
         for name in self.volumes {
-            let request = RemoveVolumeRequest { name: name.clone() };
+            let request = RemoveVolumeRequest { name: name.clone(), force: self.force };
             match volumes.remove(request).await {
                 Ok(removed) => {
                     for warning in removed.warnings {

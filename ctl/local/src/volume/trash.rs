@@ -164,7 +164,7 @@ async fn targets(connection: &Connection) -> Result<Vec<NodeTrash>, Error> {
 }
 
 async fn list_node(connection: &Connection) -> Result<TrashListing, Error> {
-    let listing = connection.volumes()?.list_trash(ListTrashRequest {});
+    let listing = connection.volumes()?.list_trash(ListTrashRequest::default());
     let silent =
         |_| Error::Failed(format!("it did not respond within {} s", LIST_TIMEOUT.as_secs()));
     Ok(tokio::time::timeout(LIST_TIMEOUT, listing).await.map_err(silent)??.into())
@@ -174,8 +174,7 @@ pub(super) fn on_node(connection: &Connection, node: Option<NodeId>) -> Connecti
     node.map_or_else(|| connection.clone(), |id| connection.on_node(id.as_str()))
 }
 
-/// Turns an entry into a volume, under its own name or `name`. Repeating this succeeds until a
-/// container mounts the volume.
+/// Turns an entry into a volume, under its own name or `name`.
 #[boxed::local_future]
 pub async fn restore(
     connection: &Connection,

@@ -53,7 +53,7 @@ pub(super) struct Ls {
 }
 
 pub(crate) async fn list(connection: &Connection) -> Result<BackupList, Error> {
-    let response = connection.control().list_backups(ListBackupsRequest {}).await?;
+    let response = connection.control().list_backups(ListBackupsRequest::default()).await?;
     let mut backups =
         response.backups.into_iter().map(BackupView::try_from).collect::<Result<Vec<_>, _>>()?;
     backups.sort_by(|left, right| {
@@ -65,6 +65,7 @@ pub(crate) async fn list(connection: &Connection) -> Result<BackupList, Error> {
         backups,
         unsaved_services: response.unsaved_services,
         is_drill: response.is_drill,
+        saves_all: response.saves_all,
     })
 }
 

@@ -74,8 +74,10 @@ async fn try_print_new(
         // Only the stored spec has the paths that the managers have noted.
         let request = GetServiceRequest { key: name.clone() };
         let stored = connection.control().get_service(request).await?.into_view()?.service;
-        let mut paths = stored.spec.saved_paths();
-        for known in old.into_iter().flat_map(ServiceSpec::saved_paths) {
+        let saves_all = ls::list(connection).await?.saves_all;
+        let paths_of = if saves_all { ServiceSpec::saved_paths } else { ServiceSpec::named_paths };
+        let mut paths = paths_of(&stored.spec);
+        for known in old.into_iter().filter(|old| old.backup().is_some()).flat_map(paths_of) {
             paths.remove(&known);
         }
         for path in &paths {

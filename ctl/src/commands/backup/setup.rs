@@ -5,11 +5,13 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ctl_client::connection::connect::Host;
+use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::level::RAISED_NOTE;
 use ctl_client::error::Error;
 use ctl_client::flags::secret_input::{self, KeyUse};
 use ctl_client::output;
 use proto::backups::SetupRequest;
+use proto::control::GetClusterRequest;
 use types::SecretBytes;
 use types::id::{OsRandom, RandomSource as _};
 use zeroize::Zeroizing;
@@ -25,8 +27,8 @@ use super::repository::RepositoryFlags;
   swarmctl backup setup /mnt/backups --key-file backup.key
 
 The command saves the swarm there and restores it again, before it stores anything. Repeat it with
-the same key to change the credentials. Then select services with the flag --backup of
-`service create` or `service update`.")]
+the same key to change the credentials. All that services write is then saved every hour, unless
+the flag --backup of `service create` or `service update` says otherwise.")]
 pub(super) struct Setup {
     /// s3:URL/BUCKET, rest:URL, sftp:USER@HOST:/PATH, or a directory that all nodes mount
     #[arg(value_name = "REPOSITORY", required_unless_present = "remove")]
@@ -77,19 +79,32 @@ impl Setup {
             repository: Some((&repository).into()),
             skips_tests: self.no_restore_tests,
         };
+        let level_before = level(&connection).await?;
         let image = connection.backups().setup(request).await?.image;
+        if level(&connection).await? > level_before {
+            output::note(RAISED_NOTE);
+        }
         if !image.contains('@') {
             output::note(format!(
                 "warning: {image} is from no registry, so each node needs its own copy"
             ));
         }
-        Ok(output::text(format!(
+        output::text(format!(
             "The swarm saves itself in {address} every hour.\n\
-             Keep the address, its credentials and the file {} outside of the swarm: without the key, nothing can be restored.\n\
-             To save the volumes of a service, run 'swarmctl service update --backup every=1h SERVICE'.\n",
+             Keep the address, its credentials and the file {} outside of the swarm: without the key, nothing can be restored.\n",
             key_file.display()
-        ))?)
+        ))?;
+        if super::ls::list(&connection).await?.saves_all {
+            output::line("All that services write is saved every hour too.")?;
+            ctl_client::unnamed_data::print(&connection).await?;
+        }
+        Ok(())
     }
+}
+
+async fn level(connection: &Connection) -> Result<u32, Error> {
+    let response = connection.control().get_cluster(GetClusterRequest {}).await?;
+    Ok(response.cluster.map_or(0, |view| view.level))
 }
 
 /// 256 bits as hexadecimal digits.

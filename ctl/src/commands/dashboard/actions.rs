@@ -7,6 +7,7 @@ use dashboard::{Action, Verb};
 use proto::control::promote_request::Of;
 use proto::control::{PromoteRequest, RollbackStackRequest, RunBackupRequest, RunJobRequest};
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
+use types::deployment::data::DataProgress;
 use types::node::Availability;
 use types::secret::ContentSpec;
 use types::service::ServiceMode;
@@ -40,9 +41,7 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
             let request = RollbackStackRequest { dry_run: true, ..stack_rollback(action) };
             Ok(connection.control().rollback_stack(request).await?.into_plan()?)
         }
-        Verb::RollBackData => {
-            Ok(Box::pin(DataReturn::prepare(connection, name, action.number)).await?.plan())
-        }
+        Verb::RollBackData => Ok(Box::pin(prepare_return(connection, action)).await?.plan()),
         Verb::RestoreVolume | Verb::ReplaceVolume => {
             Box::pin(trash::plan_restore(connection, action)).await
         }
@@ -99,8 +98,8 @@ pub(super) async fn apply(
             control.rollback_stack(stack_rollback(action)).await?;
         }
         Verb::RollBackData => {
-            let data = Box::pin(DataReturn::prepare(connection, name, action.number)).await?;
-            Box::pin(data.run(&|_step| {})).await?;
+            let data = Box::pin(prepare_return(connection, action)).await?;
+            Box::pin(data.begin()).await?;
         }
         Verb::RestoreVolume | Verb::ReplaceVolume => {
             Box::pin(trash::restore(connection, action)).await?;
@@ -129,6 +128,20 @@ pub(super) async fn apply(
         Verb::UpdateConfig => add_version::<ConfigId>(connection, name, data).await?,
     }
     Ok(())
+}
+
+/// Fails if the stack has begun or made this return already.
+async fn prepare_return<'a>(
+    connection: &'a Connection,
+    action: &'a Action,
+) -> Result<DataReturn<'a>, Error> {
+    let data = DataReturn::prepare(connection, &action.name, action.number).await?;
+    let advice = match data.progress() {
+        DataProgress::Planned => return Ok(data),
+        DataProgress::Copying | DataProgress::Stopped => "This page shows when it runs again.",
+        DataProgress::Started => "To return again, select a saved copy on the page of the volumes.",
+    };
+    Err(Error::Failed(format!("{} {advice}", data.headline())))
 }
 
 /// A rollback returns to the deployment in `action.number`, or else to the previous spec.

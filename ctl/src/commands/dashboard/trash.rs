@@ -22,12 +22,14 @@ pub(super) async fn list(connection: &Connection) -> Result<Trash, Error> {
     Ok(Trash { entries, unlisted: listed.unlisted.into_iter().map(|node| node.hostname).collect() })
 }
 
-/// The entry with this ID, and the trash of its node.
+/// The entry with this ID, and the trash of its node, if that can restore it alone.
 async fn find(connection: &Connection, id: &str) -> Result<(TrashEntry, NodeTrash), Error> {
-    let found =
-        trash::list(connection).await?.nodes.into_iter().find_map(|node| {
-            Some((node.entries.iter().find(|entry| entry.id == id)?.clone(), node))
-        });
+    let listed = trash::list(connection).await?;
+    ctl_local::volume::restore::check_no_successor(&listed, id)?;
+    let found = listed
+        .nodes
+        .into_iter()
+        .find_map(|node| Some((node.entries.iter().find(|entry| entry.id == id)?.clone(), node)));
     found.ok_or_else(|| Error::Failed(format!("no node that answers has the entry {id:.70?}")))
 }
 

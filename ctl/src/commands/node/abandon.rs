@@ -34,7 +34,7 @@ impl Abandon {
                     let client = connection.on_node(node.id.as_str()).volumes()?;
                     for name in Vec::from_iter(volumes.extract_if(.., |name| name.starts_with('/')))
                     {
-                        client.remove(RemoveVolumeRequest { name }).await?;
+                        client.remove(RemoveVolumeRequest { name, force: false }).await?;
                     }
                 }
                 Err(error) if error.is_missing() => {}

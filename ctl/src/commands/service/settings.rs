@@ -66,8 +66,9 @@ impl SettingFlags {
             (BACKUP_COMMAND, self.backup_command),
         ] {
             let Some(value) = value else { continue };
-            // An empty value, or `--rebalance=false`, turns the setting off.
-            if value.is_empty() || (key == REBALANCE && value == "false") {
+            // An empty value, or `--rebalance=false`, turns the setting off. Backups are on by
+            // default, so their empty label stays.
+            if (value.is_empty() && key != BACKUP) || (key == REBALANCE && value == "false") {
                 spec.labels.remove(key);
             } else {
                 spec.labels.insert(key.to_owned(), value);

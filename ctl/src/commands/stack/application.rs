@@ -49,7 +49,7 @@ pub(crate) struct DeployApplication {
     node: Option<String>,
     #[command(flatten)]
     plan: PlanFlags,
-    /// Save volumes of any size before a new image or a migration, or none [default: up to 2 GiB on each node]
+    /// Save the data before a release with a pause of up to 60 s, or save none [default: all, within 10 s]
     #[arg(long, value_enum, value_name = "WHICH")]
     save_data: Option<SaveData>,
     /// Do not ask before private files are sent
@@ -90,7 +90,8 @@ services by hand since you deployed, it only undoes those changes. A second roll
 first, or goes further back if that has ended. Migrations do not run, and data stays as it is.
 
 With --data, the stack stops, and its volumes return to the copies that `deploy` has saved. Their
-later data goes to the trash. Repeating the command finishes the same return, and goes no further.")]
+later data goes to the trash. The managers complete that, also if this command ends. Repeating it
+without --to waits for the same return, and goes no further.")]
 pub(crate) struct RollBackApplication {
     #[command(flatten)]
     stack: StackName,
@@ -151,12 +152,10 @@ impl RollBackApplication {
         {
             return Err(Error::Failed("canceled: nothing was changed".to_owned()));
         }
-        // A closed output must not leave the stack stopped.
-        let report = |step: &str| drop(output::line(step));
         let changes = tokio::select! {
-            changes = Box::pin(data.run(&report)) => changes?,
+            changes = data.run() => changes?,
             _ = tokio::signal::ctrl_c() => {
-                return Err(Error::Interrupted(format!("\n{}", data.advice("may be"))));
+                return Err(Error::Interrupted(format!("\n{}", data.advice())));
             }
         };
         self.wait(connection, name, &changes).await

@@ -178,7 +178,8 @@ impl Checkout {
         let has_changed_spec = transfer
             .compare(connection, &request.volume_nodes, self.if_changed, &mut self.spec)
             .await?;
-        if has_changed_spec {
+        request.overwrites_data = transfer.overwrites_data();
+        if has_changed_spec || request.overwrites_data {
             changes = self.dry_run(connection, request).await?;
         }
         transfer.of_docker.clone_from(&self.predecessors.sent);

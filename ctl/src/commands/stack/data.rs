@@ -1,9 +1,8 @@
-//! `swarmctl rollback --data`: the client's steps in a rollback that
-//! [also returns data](types::deployment::data). Each of them can be repeated.
+//! `swarmctl rollback --data`: selects the copies for a rollback that
+//! [also returns data](types::deployment::data), and waits until the leader has completed it.
 
 mod choice;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
@@ -14,20 +13,19 @@ use proto::control::RollbackStackDataRequest;
 use proto::control::list_deployments_request::Of;
 use tokio::time::Instant;
 use tonic::Code;
-use types::backup::Snapshot;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::deployment::ReturnedVolume;
 use types::deployment::data::{DataProgress, DataRollback};
-use types::volume_trash::{Disposal, RestoreMode};
 use types::{ChangePlan, Timestamp};
 
 use self::choice::{Choice, Fate};
+use super::saving::random_number;
 use crate::commands::history::deployments;
-use crate::commands::service::restore_stopped;
 
-/// Time for which a step is repeated while the managers elect a leader, or a node reconnects.
-const RETRY_TIME: Duration = Duration::from_secs(20);
+/// Time for which a request is repeated while the managers elect a leader, or restart.
+const RETRY_TIME: Duration = Duration::from_mins(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// A rollback with data, which may have begun or ended already.
 pub(crate) struct DataReturn<'c> {
@@ -39,27 +37,20 @@ pub(crate) struct DataReturn<'c> {
 }
 
 impl<'c> DataReturn<'c> {
-    /// Finds the target and the saved copies. It changes nothing, and fails if no volume can return.
+    /// Finds the target and the saved copies. It changes nothing, and fails if a recorded copy has
+    /// gone, or if no volume can return.
     pub(crate) async fn prepare(
         connection: &'c Connection,
         stack: &'c str,
         to: Option<u64>,
     ) -> Result<Self, Error> {
-        let rollback = DataRollback::default();
-        let mut this = Self { connection, stack, to, rollback, choices: vec![] };
-        this.rollback = this.call(this.dry_run()).await?;
-        if this.rollback.progress == DataProgress::Started {
+        let mut this = Self::of_managers(connection, stack, to).await?;
+        if this.progress() != DataProgress::Planned {
+            this.choices = choice::begun(&this.rollback.data.volumes);
             return Ok(this);
         }
         let trash = trash::list(connection).await?;
-        if this.rollback.progress == DataProgress::Stopped {
-            this.choices = choice::recorded(&this.rollback.data.volumes, &trash)
-                .map_err(|error| this.left_stopped(error))?;
-            return Ok(this);
-        }
-        this.choices = choice::of_trash(stack, &this.rollback, &trash)?;
-        Box::pin(choice::add_snapshots(connection, &this.rollback, &mut this.choices)).await;
-        if this.choices.iter().all(|choice| choice.copy().is_none()) {
+        if !this.choose(&trash).await? {
             return Err(this.without_copy(&trash).await);
         }
         // Now that the managers know the volumes, they can tell whether others use them.
@@ -67,32 +58,58 @@ impl<'c> DataReturn<'c> {
         Ok(this)
     }
 
-    pub(super) fn progress(&self) -> DataProgress {
+    async fn of_managers(
+        connection: &'c Connection,
+        stack: &'c str,
+        to: Option<u64>,
+    ) -> Result<Self, Error> {
+        let rollback = DataRollback { attempt: random_number(), ..DataRollback::default() };
+        let mut this = Self { connection, stack, to, rollback, choices: vec![] };
+        this.rollback = this.call(this.dry_run()).await?;
+        if this.rollback.attempt == 0 {
+            let problem = "the managers cannot complete a return yet: run `swarmctl upgrade`";
+            return Err(Error::Failed(problem.to_owned()));
+        }
+        Ok(this)
+    }
+
+    /// Selects the copies. Returns whether these are enough for a return.
+    #[boxed::local_future]
+    async fn choose(&mut self, trash: &Trash) -> Result<bool, Error> {
+        self.choices = choice::of_trash(self.stack, &self.rollback, trash)?;
+        choice::add_snapshots(self.connection, &self.rollback, &mut self.choices).await;
+        Ok(self.choices.iter().any(|choice| choice.copy().is_some())
+            && self.choices.iter().all(|choice| choice.fate != Fate::Gone))
+    }
+
+    pub(crate) fn progress(&self) -> DataProgress {
         self.rollback.progress
     }
 
-    fn headline(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         let stack = self.stack;
         let target = self.rollback.data.target;
         match self.progress() {
             DataProgress::Planned => {
-                format!("Stack {stack} stops, and returns to deployment {target}.")
+                format!("Stack {stack} stops, returns to deployment {target}, and starts again.")
             }
-            DataProgress::Stopped => {
-                format!(
-                    "Stack {stack} is stopped, and continues its return to deployment {target}."
-                )
+            DataProgress::Copying | DataProgress::Stopped => {
+                format!("Stack {stack} is already returning to deployment {target} with its data.")
             }
-            DataProgress::Started => format!(
-                "Stack {stack} has already returned to deployment {target} with its data, so nothing \
-                 changes now: a copy only returns once. To go further back, add --to NUMBER."
-            ),
+            DataProgress::Started => {
+                format!("Stack {stack} has already returned to deployment {target} with its data.")
+            }
         }
     }
 
     /// Prints the target, and the effect on each volume.
     pub(super) fn print(&self) -> Result<(), Error> {
         output::line(self.headline())?;
+        if self.progress() == DataProgress::Started {
+            return Ok(output::line(
+                "Nothing changes now. To return again, or further, add --to NUMBER.",
+            )?);
+        }
         let width = self.choices.iter().map(|choice| choice.label.len()).max().unwrap_or(0);
         for Choice { label, fate, .. } in &self.choices {
             output::line(format!("  {label:width$}  {}", describe(fate)))?;
@@ -105,7 +122,9 @@ impl<'c> DataReturn<'c> {
     pub(crate) fn plan(&self) -> ChangePlan {
         let mut plan = self.rollback.plan.clone();
         plan.target = Some(self.headline());
-        // All services stop, which the tasks show. Only those with other settings are listed.
+        // The tasks only show the stop, and not the start that follows it.
+        plan.tasks.clear();
+        // All services stop. Only those with other settings are listed.
         plan.objects
             .retain(|object| object.effect != ObjectEffect::Update || !object.fields.is_empty());
         let mut volumes = vec![];
@@ -114,7 +133,7 @@ impl<'c> DataReturn<'c> {
                 plan.warnings.push(format!("volume {label} {}", describe(fate)));
                 continue;
             };
-            let old = Some("the present data, which is kept".to_owned());
+            let old = Some(format!("the present data, which {}", fate_of_present(copy)));
             let change = FieldChange { field: "Data".to_owned(), old, new: Some(origin(copy)) };
             volumes.push(ObjectPlan {
                 kind: "volume".to_owned(),
@@ -132,73 +151,58 @@ impl<'c> DataReturn<'c> {
         self.choices.iter().any(|choice| matches!(choice.fate, Fate::Unknown(_)))
     }
 
-    /// Stops the stack, returns its volumes, and starts it. Returns the plan to wait for. `report`
-    /// gets a sentence for each step.
-    pub(crate) async fn run(&self, report: &dyn Fn(&str)) -> Result<ChangePlan, Error> {
-        if self.progress() == DataProgress::Started {
-            return Ok(self.rollback.plan.clone());
+    /// Lets the managers store the return. From then on, it needs no client.
+    pub(crate) async fn begin(&self) -> Result<DataRollback, Error> {
+        if self.progress() != DataProgress::Planned {
+            return Ok(self.rollback.clone());
         }
-        if self.progress() == DataProgress::Planned {
-            report(&format!("Stopping stack {}", self.stack));
-        }
-        let stop = RollbackStackDataRequest { dry_run: false, ..self.dry_run() };
-        let stopped = self.change(&stop).await?;
-        // Another client may have begun this return, so the recorded volumes count.
-        if stopped.progress == DataProgress::Stopped {
-            let returned = Box::pin(self.return_volumes(&stopped.data.volumes, report)).await;
-            returned.map_err(|error| self.left_stopped(error))?;
-        }
-        report(&format!("Starting stack {}", self.stack));
-        let start = RollbackStackDataRequest { starts: true, present: stopped.present, ..stop };
-        Ok(self.change(&start).await?.plan)
+        self.persist(&RollbackStackDataRequest { dry_run: false, ..self.dry_run() }).await
     }
 
-    /// Stops or starts the stack. Unless the managers have refused that, an error hides the result.
-    async fn change(&self, request: &RollbackStackDataRequest) -> Result<DataRollback, Error> {
-        persist(async || self.call(request.clone()).await).await.map_err(|error| {
-            if error.has_code(Code::FailedPrecondition) || error.has_code(Code::InvalidArgument) {
-                return error;
+    /// Begins the return, and prints its steps until the stack starts. Returns the plan to wait for.
+    #[boxed::local_future]
+    pub(super) async fn run(&self) -> Result<ChangePlan, Error> {
+        let stack = self.stack;
+        let mut rollback = self.begin().await?;
+        let poll = RollbackStackDataRequest { attempt: rollback.attempt, ..self.dry_run() };
+        let mut shown = self.progress();
+        loop {
+            let is_new = std::mem::replace(&mut shown, rollback.progress) != rollback.progress;
+            let step = match rollback.progress {
+                DataProgress::Copying => "Preparing the copies for",
+                DataProgress::Stopped => "Stopping",
+                DataProgress::Started => "Starting",
+                DataProgress::Planned => {
+                    let problem = "the managers no longer know this return: see `swarmctl stack \
+                                   history`";
+                    return Err(Error::Failed(problem.to_owned()));
+                }
+            };
+            if is_new {
+                output::line(format!("{step} stack {stack}"))?;
             }
-            Error::Several(vec![error, Error::Advice(self.advice("may be"))])
-        })
+            if rollback.progress == DataProgress::Started {
+                return Ok(rollback.plan);
+            }
+            tokio::time::sleep(POLL_PERIOD).await;
+            rollback = self.persist(&poll).await?;
+        }
     }
 
-    async fn return_volumes(
-        &self,
-        volumes: &[ReturnedVolume],
-        report: &dyn Fn(&str),
-    ) -> Result<(), Error> {
-        // Snapshots go first, because they fail more often, and can be restored again.
-        let mut snapshots: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
-        for volume in volumes.iter().filter(|volume| volume.is_from_backup()) {
-            let key = (&volume.service, volume.slot, &volume.source);
-            snapshots.entry(key).or_default().insert(volume.name.clone());
-        }
-        for ((service, slot, id), names) in snapshots {
-            let snapshot = Snapshot { id: id.clone(), slot, ..Snapshot::default() };
-            Box::pin(restore_stopped(self.connection, service, &snapshot, &names)).await?;
-            for name in names {
-                report(&format!("Returned {name} from its backup"));
+    /// Repeats a request while the managers are unavailable.
+    async fn persist(&self, request: &RollbackStackDataRequest) -> Result<DataRollback, Error> {
+        let deadline = Instant::now() + RETRY_TIME;
+        loop {
+            match self.call(request.clone()).await {
+                Err(error) if error.has_code(Code::Unavailable) && Instant::now() < deadline => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                Err(error) if error.has_code(Code::Unavailable) => {
+                    return Err(Error::Several(vec![error, Error::Advice(self.advice())]));
+                }
+                result => return result,
             }
         }
-        for ReturnedVolume { name, node, source, .. } in
-            volumes.iter().filter(|volume| !volume.is_from_backup())
-        {
-            let mode = RestoreMode::Rollback;
-            let restore = async || trash::restore(self.connection, *node, source, mode, None).await;
-            report(&match persist(restore).await?.replaced {
-                Disposal::InTrash(id) => {
-                    format!("Returned {name}; its later data is {id} in the trash")
-                }
-                Disposal::NoRoom => {
-                    format!(
-                        "Returned {name}; its later data was deleted, because the disk is nearly full"
-                    )
-                }
-                Disposal::NothingKept => format!("Returned {name}"),
-            });
-        }
-        Ok(())
     }
 
     fn dry_run(&self) -> RollbackStackDataRequest {
@@ -208,7 +212,7 @@ impl<'c> DataReturn<'c> {
             to: self.to,
             present: self.rollback.present,
             volumes: self.choices.iter().filter_map(Choice::copy).map(Into::into).collect(),
-            starts: false,
+            attempt: self.rollback.attempt,
         }
     }
 
@@ -216,33 +220,27 @@ impl<'c> DataReturn<'c> {
         Ok(self.connection.control().rollback_stack_data(request).await?.try_into()?)
     }
 
-    /// How to continue. `state` is "is" or "may be".
-    pub(super) fn advice(&self, state: &str) -> String {
-        let stack = self.stack;
-        let to = self.to.map(|number| format!(" --to {number}")).unwrap_or_default();
+    /// The advice for a command that ends before the return does.
+    pub(super) fn advice(&self) -> String {
         format!(
-            "Stack {stack} {state} stopped. Finish its return with `swarmctl rollback --data{to} \
-             {stack}`."
+            "If the managers have accepted the return, they complete it. `swarmctl stack history {}` \
+             shows the result.",
+            self.stack
         )
     }
 
-    fn left_stopped(&self, error: Error) -> Error {
-        let other_way = format!(
-            "If that cannot work, `swarmctl rollback {}` starts it with its data as it is.",
-            self.stack
-        );
-        Error::Several(vec![error, Error::Advice(self.advice("is")), Error::Advice(other_way)])
-    }
-
-    /// The error for a target without any copy. It names the deployments that have one.
+    /// The error for a target that lacks its copies. It names a deployment that has them.
+    #[boxed::local_future]
     async fn without_copy(&self, trash: &Trash) -> Error {
         let stack = self.stack;
         let target = self.rollback.data.target;
+        let is_partial = self.choices.iter().any(|choice| choice.copy().is_some());
+        let which = if is_partial { "not all" } else { "no" };
         let mut errors = vec![Error::Failed(format!(
-            "no data of stack {stack} is saved for deployment {target}, so nothing was changed"
+            "{which} data of stack {stack} is saved for deployment {target}, so nothing was changed"
         ))];
         for Choice { label, fate, .. } in &self.choices {
-            if *fate != Fate::NotSaved {
+            if matches!(fate, Fate::Gone | Fate::Unknown(_)) {
                 errors.push(Error::Failed(format!("volume {label} {}", describe(fate))));
             }
         }
@@ -255,13 +253,16 @@ impl<'c> DataReturn<'c> {
             ![target, self.rollback.present].contains(&view.number)
                 && times.contains(&view.created_at)
         });
-        // Earlier copies are on the former node too.
-        let has_moved = self.choices.iter().any(|choice| choice.fate == Fate::Moved);
-        if let Some(number) = earlier.map(|view| view.number).max().filter(|_| !has_moved) {
-            errors.push(Error::Advice(format!(
-                "The data of deployment {number} is saved: return to that with `swarmctl rollback \
-                 --data --to {number} {stack}`."
-            )));
+        for number in earlier.rev().map(|view| view.number) {
+            if let Ok(mut other) = Self::of_managers(self.connection, stack, Some(number)).await
+                && other.choose(trash).await.is_ok_and(|is_enough| is_enough)
+            {
+                errors.push(Error::Advice(format!(
+                    "The data of deployment {number} is saved: return to that with `swarmctl \
+                     rollback --data --to {number} {stack}`."
+                )));
+                break;
+            }
         }
         errors.push(Error::Advice(format!(
             "`swarmctl volume trash` lists the copies, and `swarmctl backup ls` the backups. If only \
@@ -287,41 +288,28 @@ fn origin(copy: &ReturnedVolume) -> String {
     format!("the {kind} of {time} UTC, {age}")
 }
 
-fn describe(fate: &Fate) -> String {
-    match fate {
-        Fate::Returns(copy) if copy.is_from_backup() => {
-            format!("returns to {}; its present data stays as another volume", origin(copy))
-        }
-        Fate::Returns(copy) => {
-            format!("returns to {}; its present data goes to the trash", origin(copy))
-        }
-        Fate::NotSaved => "has no saved copy, and stays as it is".to_owned(),
-        Fate::Moved => "has moved away from its saved copy, and stays as it is: `swarmctl volume \
-                        restore --replace ID` brings that copy back"
-            .to_owned(),
-        Fate::Unknown(error) => {
-            format!("stays as it is, because its backups cannot be read: {error}")
-        }
+/// The effect of a return on the data that a copy replaces.
+fn fate_of_present(copy: &ReturnedVolume) -> &'static str {
+    if copy.is_from_backup() {
+        "stays as another volume"
+    } else if copy.name.starts_with('/') {
+        "stays beside it as .moved-ID, also what other programs have written"
+    } else {
+        "goes to the trash"
     }
 }
 
-/// A volume is also in use while a backup copies it, or while a removed service stops.
-fn is_transient(error: &Error) -> bool {
-    error.has_code(Code::Unavailable) || error.reason() == Some(proto::Reason::VolumeInUse)
-}
-
-/// Repeats a step while the swarm is unavailable, because the stack is stopped meanwhile.
-async fn persist<T>(step: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
-    let mut deadline = None;
-    loop {
-        match Box::pin(step()).await {
-            Err(error)
-                if is_transient(&error)
-                    && Instant::now() < *deadline.get_or_insert(Instant::now() + RETRY_TIME) =>
-            {
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            result => return result,
+fn describe(fate: &Fate) -> String {
+    match fate {
+        Fate::Returns(copy) => {
+            format!("returns to {}; its present data {}", origin(copy), fate_of_present(copy))
+        }
+        Fate::NotSaved => "has no saved copy, and stays as it is".to_owned(),
+        Fate::Gone => {
+            "had a copy, which is no longer in the trash: see `swarmctl events`".to_owned()
+        }
+        Fate::Unknown(error) => {
+            format!("stays as it is, because its backups cannot be read: {error}")
         }
     }
 }

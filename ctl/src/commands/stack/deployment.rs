@@ -6,9 +6,10 @@
 //!    paths. These nodes tell which files differ.
 //! 3. Ask the user about the risks.
 //! 4. Send the files, which wait beside their volumes.
-//! 5. Save the stack's data, if the deployment changes an image or runs a migration.
-//! 6. Let the managers store the deployment. Only this step changes the stack. They refuse it if a
-//!    risk or unsaved data has arisen since step 2.
+//! 5. Save the stack's data, if the deployment is a release.
+//! 6. Let the managers store the deployment with its copies. Only this step changes the stack. They
+//!    refuse it if a risk has arisen since step 2. After another deployment or a move, the copies no
+//!    longer count, and the command continues with step 2.
 //! 7. Wait for the verdict of the managers.
 
 use ctl_client::error::Error;
@@ -20,15 +21,19 @@ use proto::control::{AcceptedRisks, DeployStackRequest};
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 use types::risk::RiskKinds;
+use types::stack::saving::SavedData;
 
 use super::draft::{Draft, Plan, Source};
 use super::ending::{Achieved, Waiting, print_result};
 use super::progress::WaitFlags;
 use super::question::{Question, confirm_files, confirm_risks};
-use super::saving::{self, SaveData};
+use super::saving::{self, Report, SaveData, Tense};
 use super::{plan, report};
 use crate::commands::service::Operation;
 use crate::commands::{backup, route};
+
+/// How often a deployment plans and saves, while others change its stack.
+const ATTEMPTS_MAX: usize = 5;
 
 /// The options that a command has for its deployment.
 pub(super) struct Deployment<'a> {
@@ -53,15 +58,45 @@ impl Deployment<'_> {
     #[boxed::local_future]
     pub(super) async fn run(&self, source: Source<'_>) -> Result<(), Error> {
         let mut draft = self.read(source).await?;
-        let plan = draft.plan().await?;
+        let mut plan = draft.plan().await?;
+        let saving = if draft.request.overwrites_data && matches!(self.ending, Ending::Docker(_)) {
+            SaveData::Usual
+        } else {
+            self.saving
+        };
         if let Ending::Plan(flags) = self.ending {
-            return plan::print(&draft, plan, self.saving, flags).await;
+            return plan::print(&draft, plan, saving, flags).await;
         }
-        self.obtain_consent(&draft, &plan).await?;
-        plan.transfer.send(&draft.connection).await?;
-        self.saving.save(&draft.connection, &draft.stack, plan.changes.saving.as_ref()).await?;
-        let changes = self.store(&draft, &plan).await?;
-        self.wait(&draft, &changes).await
+        for _ in 0..ATTEMPTS_MAX {
+            self.obtain_consent(&draft, &plan).await?;
+            plan.transfer.send(&draft.connection).await?;
+            let needed = plan.changes.saving.as_ref();
+            let saved = saving.save(&draft.connection, &draft.stack, needed, Tense::Done).await;
+            if saved.has_failure {
+                // A volume can have moved meanwhile.
+                let next = draft.plan_again().await?;
+                let both = next.changes.saving.as_ref().zip(needed);
+                if !both.is_some_and(|(new, old)| new.is_met_by(old)) {
+                    plan = next;
+                    continue;
+                }
+            }
+            saved.line(Tense::Done).map(output::line).transpose()?;
+            if saved.has_failure {
+                saving::confirm_unsaved(&draft.connection).await?;
+            }
+            let report = (saving != SaveData::None).then_some(&saved);
+            if let Some(changes) = store(&draft, &plan, report).await? {
+                let result = self.wait(&draft, &changes).await;
+                saving::warn_of_lost(&draft.connection, &saved.copies).await;
+                return result;
+            }
+            output::note(format!("Stack {} has changed meanwhile: planning again.", draft.stack));
+            plan = draft.plan_again().await?;
+        }
+        let problem = "nothing was deployed, because the stack or an image keeps changing: repeat \
+                       the command";
+        Err(Error::Failed(problem.to_owned()))
     }
 
     async fn read(&self, source: Source<'_>) -> Result<Draft, Error> {
@@ -82,35 +117,6 @@ impl Deployment<'_> {
             confirm_files().await?;
         }
         Ok(())
-    }
-
-    /// Prints and returns the changes. Even if no object changes, the managers may have to store
-    /// other notes, or another node for a volume.
-    async fn store(&self, draft: &Draft, plan: &Plan) -> Result<ChangePlan, Error> {
-        let planned = &plan.changes;
-        let accepted = AcceptedRisks { risks: planned.risks.iter().map(Into::into).collect() };
-        let request = DeployStackRequest {
-            accepted_risks: Some(accepted),
-            stops_for_saving: self.saving != SaveData::None && planned.saving.is_none(),
-            kept_images: kept_images(planned),
-            ..draft.request.clone()
-        };
-        let mut changes = draft.submit(request).await?;
-        if changes.saving.is_some() {
-            let problem = "nothing was deployed, because the stack or an image has changed \
-                           meanwhile, and the data is not saved: repeat the command";
-            return Err(Error::Failed(problem.to_owned()));
-        }
-        // The user has seen the warnings of the plan, which still apply if the managers followed it.
-        if outline(&changes) == outline(planned) {
-            changes.warnings.clear();
-        }
-        changes.risks.retain(|risk| !planned.risks.iter().any(|seen| seen.is_same(risk)));
-        if report::has_changes(&changes) {
-            plan.transfer.summary().into_iter().try_for_each(output::line)?;
-        }
-        report::print_changes(&draft.connection, &draft.stack, &changes).await?;
-        Ok(changes)
     }
 
     async fn wait(&self, draft: &Draft, changes: &ChangePlan) -> Result<(), Error> {
@@ -134,6 +140,45 @@ impl Deployment<'_> {
             }
         }
     }
+}
+
+/// Prints and returns the changes; `None` if the data must be saved again. Even if no object changes,
+/// the managers may have to store other notes, or another node for a volume.
+#[boxed::local_future]
+async fn store(
+    draft: &Draft,
+    plan: &Plan,
+    saved: Option<&Report>,
+) -> Result<Option<ChangePlan>, Error> {
+    let planned = &plan.changes;
+    let accepted = AcceptedRisks { risks: planned.risks.iter().map(Into::into).collect() };
+    let record = saved.map_or_else(SavedData::default, |report| SavedData {
+        plan: planned.saving.clone(),
+        copies: report.copies.clone(),
+    });
+    // previous release: its nodes do not name their copies, which a return then finds without a record.
+    let is_complete = saved.is_none_or(|report| report.copies.len() == report.saved().len());
+    let request = DeployStackRequest {
+        accepted_risks: Some(accepted),
+        stops_for_saving: saved.is_some() && planned.saving.is_none(),
+        saved: is_complete.then(|| (&record).into()),
+        kept_images: kept_images(planned),
+        ..draft.request.clone()
+    };
+    let mut changes = draft.submit(request).await?;
+    if changes.saving.is_some() {
+        return Ok(None);
+    }
+    // The user has seen the warnings of the plan, which still apply if the managers followed it.
+    if outline(&changes) == outline(planned) {
+        changes.warnings.clear();
+    }
+    changes.risks.retain(|risk| !planned.risks.iter().any(|seen| seen.is_same(risk)));
+    if report::has_changes(&changes) {
+        plan.transfer.summary().into_iter().try_for_each(output::line)?;
+    }
+    report::print_changes(&draft.connection, &draft.stack, &changes).await?;
+    Ok(Some(changes))
 }
 
 /// The services whose images the plan has just found unchanged, so that they need no second lookup.

@@ -64,6 +64,13 @@ impl Draft {
         Ok(Plan { changes: self.submit(dry_run).await?, transfer: Transfer::default() })
     }
 
+    /// Like [`Self::plan`], without the nodes that an earlier plan has selected.
+    #[boxed::local_future]
+    pub(super) async fn plan_again(&mut self) -> Result<Plan, Error> {
+        self.request.volume_nodes.clear();
+        self.plan().await
+    }
+
     /// The managers' plan for a request, or its problems.
     pub(super) async fn submit(&self, request: DeployStackRequest) -> Result<ChangePlan, Error> {
         let response = self.connection.control().deploy_stack(request).await?;

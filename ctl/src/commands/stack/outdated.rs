@@ -60,7 +60,7 @@ pub(crate) struct Outdated {
     /// Show what would change, stop and start, without doing it
     #[arg(long)]
     plan: bool,
-    /// Save volumes of any size before the update, or none [default: up to 2 GiB on each node]
+    /// Save the data before the update with a pause of up to 60 s, or save none [default: all, within 10 s]
     #[arg(long, value_enum, value_name = "WHICH")]
     save_data: Option<SaveData>,
     /// Do not ask if the update has a risk

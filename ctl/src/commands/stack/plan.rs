@@ -72,7 +72,8 @@ pub(super) async fn print(
         show_builds(&mut plan, &checkout.unbuilt);
     }
     let files = transfer.changes();
-    let saved = saving.preview(&draft.connection, &draft.stack, plan.saving.as_ref()).await;
+    let saved =
+        saving.save(&draft.connection, &draft.stack, plan.saving.as_ref(), Tense::Planned).await;
     if flags.format.is_some() {
         let mut object = json(flags.visible(plan));
         object["Files"] = json(&files);

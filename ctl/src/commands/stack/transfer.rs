@@ -97,7 +97,7 @@ impl fmt::Display for FileRisk {
             Self::ReplacedFile { path } => f.write_str(&Missing::ReplacesFile.describe(path)),
             Self::Overwritten { paths } => write!(
                 f,
-                "--overwrite-files destroys what containers have written to {paths}: if that is \
+                "--overwrite-files replaces what containers have written to {paths}: if that is \
                  data, move its directory out of the project, and the node keeps its own"
             ),
             Self::Large { bytes, largest_paths } => write!(
@@ -255,6 +255,11 @@ impl Transfer {
         self.paths_with(refused).map_or(Ok(()), |paths| {
             Err(Error::Failed(format!("{problem} {paths}; nothing was deployed: {remedy}")))
         })
+    }
+
+    /// Whether it replaces files that containers have changed.
+    pub(super) fn overwrites_data(&self) -> bool {
+        self.paths_with(Change::Conflict).is_some()
     }
 
     pub(super) fn changes(&self) -> Vec<FileChange> {

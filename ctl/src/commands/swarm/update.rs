@@ -129,8 +129,6 @@ impl Update {
                 version: cluster.meta.unwrap_or_default().version,
                 spec: Some((&spec).into()),
                 rotate_data_keys: self.rotate_data_keys,
-                // previous release: without this flag, its managers ignore the keys in the spec.
-                replace_trusted_keys: true,
                 ..UpdateClusterRequest::default()
             };
             let updated = control

@@ -5,9 +5,8 @@ use std::fmt;
 use std::path::Path;
 
 use types::ServiceSpec;
-use types::backup::{PathOptions, PathRefusal};
+use types::backup::PathRefusal;
 use types::container_spec::MountKind;
-use types::service::labels::{BACKUP, BACKUP_PATHS};
 use types::volume_layout::is_data_path;
 use volumes::saved_mounts;
 
@@ -41,14 +40,8 @@ pub(super) fn data_problem(spec: &ServiceSpec) -> Option<String> {
             None => problem.to_owned(),
         });
     }
-    if spec.backup().is_some_and(|settings| !settings.failover.is_zero()) {
-        return Some(
-            "a failover never restores a path, and the service has no local named volume"
-                .to_owned(),
-        );
-    }
-    (options == PathOptions::default() && !spec.labels.contains_key(BACKUP_PATHS)).then(|| {
-        "the service has no local named volume: to save its paths, add paths=on".to_owned()
+    spec.backup().is_some_and(|settings| !settings.failover.is_zero()).then(|| {
+        "a failover never restores a path, and the service has no local named volume".to_owned()
     })
 }
 
@@ -64,8 +57,6 @@ struct Omission {
 enum Reason {
     UnsavableVolume,
     Refused(PathRefusal),
-    /// The schedule could save the path, but has begun without it.
-    Unselected,
 }
 
 impl fmt::Display for Omission {
@@ -74,9 +65,6 @@ impl fmt::Display for Omission {
         match reason {
             Reason::UnsavableVolume => write!(f, "{path}: it is no local named volume"),
             Reason::Refused(refusal) => write!(f, "{path}: {refusal}"),
-            Reason::Unselected => {
-                write!(f, "{path}: add paths=on or exclude={path} to the label {BACKUP}")
-            }
         }
     }
 }
@@ -102,9 +90,8 @@ fn omissions(spec: &ServiceSpec) -> BTreeSet<Omission> {
         .map(|mount| Omission { path: mount.target.to_string(), reason: Reason::UnsavableVolume });
     // Sockets and devices hold no data, so no one expects them in a backup.
     let paths = spec.written_paths().filter(|path| is_data_path(path) || path == "/");
-    let of_paths = paths.filter(|path| !spec.accounts_for(path)).map(|path| {
-        let reason = PathRefusal::of(&path).map_or(Reason::Unselected, Reason::Refused);
-        Omission { path, reason }
+    let of_paths = paths.filter(|path| !spec.accounts_for(path)).filter_map(|path| {
+        Some(Omission { reason: Reason::Refused(PathRefusal::of(&path)?), path })
     });
     of_volumes.chain(of_paths).collect()
 }
@@ -114,6 +101,7 @@ mod tests {
     use std::sync::Arc;
 
     use types::container_spec::Mount;
+    use types::service::labels::BACKUP;
 
     use super::*;
 
@@ -139,12 +127,7 @@ mod tests {
         let mut new = spec("every=1h,exclude=/tv", "db  / /srv/a /srv/b /tv /var/lib");
         note_paths(Some(&old), &mut new);
         let warnings = omission_warnings(Some(&old), &new);
-        let expected = [
-            "/: it is the root",
-            "/data: it is no",
-            "/srv/b: add paths=on",
-            "/var/lib: it has the swarm's",
-        ];
+        let expected = ["/: it is the root", "/data: it is no", "/var/lib: it has the swarm's"];
         assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
         for (warning, part) in warnings.iter().zip(expected) {
             assert!(warning.contains(part), "{warning}");

@@ -119,8 +119,12 @@ fn accepted(state: &State, node: NodeId, report: &SlotResult) -> Option<(Subject
             || saved_mounts(spec).any(|mount| can_name(&mount.source, name))
     });
     let volumes = mounted.take(spec.container.mounts.len() + settings.len()).cloned().collect();
-    let mut saved = service.spec.saved_paths();
+    let mut saved = state.saved_paths(&service.spec);
     let mut paths = report.result.paths.clone();
+    let waiting = paths.iter().filter(|found| {
+        found.is_waiting() && saved_mounts(spec).any(|mount| can_name(&mount.source, &found.path))
+    });
+    saved.extend(waiting.take(spec.container.mounts.len()).map(|found| found.path.clone()));
     paths.retain(|found| saved.remove(&found.path));
     paths.iter_mut().flat_map(|found| &mut found.refusal).for_each(shorten);
     Some((subject, BackupResult { node: Some(node), volumes, paths, ..report.result.clone() }))

@@ -32,7 +32,7 @@ pub(super) fn ended(after: &State, old: &Service) -> Vec<Risk> {
         let effect = if starts_run { ", so this change also runs the job" } else { "" };
         add("schedule", format!("the schedule of job {name} ends{effect}"), schedule::LABEL);
     }
-    if old.spec.backup().is_some() && new.is_none_or(|new| new.backup().is_none()) {
+    if old.spec.backup().is_some() && new.is_none_or(|new| after.schedule_of(new).is_none()) {
         add("backups", format!("the backups of service {name} end"), BACKUP);
     }
     risks

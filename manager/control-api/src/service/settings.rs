@@ -50,7 +50,10 @@ pub(crate) fn check(
                 mode_problem(spec).or_else(|| rebalance_problem(spec))
             }
             BACKUP if settings.backup.is_some() => {
-                mode_problem(spec).or_else(|| crate::backup::label_problem(state, service))
+                let of_value = labels::check(key, value).err().filter(|_| !is_unchanged);
+                of_value
+                    .or_else(|| mode_problem(spec))
+                    .or_else(|| crate::backup::label_problem(state, service))
             }
             _ if is_unchanged => None,
             _ => labels::check(key, value).err(),

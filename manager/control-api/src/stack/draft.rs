@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
-use types::deployment::{DataReturn, Phase};
+use types::deployment::{DataReturn, Phase, Saving};
 use types::risk::{Risk, RiskKind};
 use types::secret::ContentId;
 use types::stack::builds::BuildRecord;
@@ -117,6 +117,8 @@ pub(super) struct Draft<'a> {
     pub(super) restored_deployment: Option<u64>,
     /// Present if this change is a rollback that stops the services, so that their data can return.
     pub(super) data_return: Option<DataReturn>,
+    /// For the record of the deployment.
+    pub(super) saving: Option<Saving>,
     /// Whether the stack's record keeps what a rollback needs. False if the stack is removed.
     pub(super) keeps_rollback_data: bool,
     /// The stage at which the grants of a deployer are compared with the result.
@@ -140,6 +142,7 @@ impl<'a> Draft<'a> {
             leaving_networks: stored.map_or_else(Vec::new, |stored| stored.leaving.clone()),
             restored_deployment: None,
             data_return: None,
+            saving: Some(Saving::default()),
             keeps_rollback_data: true,
             stage: Stage::Planned,
             accepted_risks: vec![],
@@ -230,7 +233,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    fn apply(&mut self, action: Action) -> Result<(), Error> {
+    /// Adds an action that the user does not see among the changes.
+    pub(super) fn apply(&mut self, action: Action) -> Result<(), Error> {
         let index = self.state.version().index + 1;
         let transaction = Transaction { now: self.now, actions: vec![action] };
         let applied = self.state.apply(Version { index }, &transaction);

@@ -60,6 +60,7 @@ impl Draft<'_> {
         let as_first = Deployment {
             restores: self.restored_deployment,
             data: self.data_return.clone(),
+            saving: self.saving.clone(),
             changes: store::encode_changes(&self.changed_fields()),
             ..self.api.new_deployment(1, self.before.moment(self.now))
         };

@@ -21,7 +21,7 @@ use super::images::{ImageChoice, REQUESTS_MAX};
 use super::inputs::{Inputs, ServiceInput, problem_of};
 use super::unnamed::is_from_image;
 use super::write::Recording;
-use super::{DeployStack, deploy, saving};
+use super::{DeployStack, deploy};
 use crate::service::stack_services;
 use crate::{ControlApi, Error, ImageOptions, ImageSource};
 
@@ -71,10 +71,7 @@ impl ControlApi {
             let services = stack_services(&draft.before, name);
             let inputs = services.map(|service| with_latest_image(service, &outdated)).collect();
             deploy::plan(draft, &Inputs::of_services(inputs)?)?;
-            if request.dry_run || request.stops_for_saving {
-                draft.changes.saving = saving::plan(draft);
-            }
-            Ok(())
+            request.saving.apply(draft, request.dry_run)
         };
         let api = Self { commit, ..self.clone() };
         let (plan, _ids) =

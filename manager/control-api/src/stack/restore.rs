@@ -9,6 +9,7 @@ use types::secret::Content;
 use types::service::JobStatus;
 use types::stack::ServiceCredentials;
 use types::{Meta, Network, Service, ServiceId, ServiceSpec};
+use volumes::Volumes;
 
 use super::deploy::has_paused_update;
 use super::draft::{Draft, positions_of};
@@ -27,14 +28,17 @@ use crate::service::{check_change, scale_warning, stack_services};
 pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Error> {
     let target = select(&draft.before, &draft.stack, goal)?.ok_or_else(|| no_target(draft))?;
     if is_stopped(&draft.before, &draft.stack) && draft.data_return.is_none() {
-        let warning = "the stack was stopped for `rollback --data`, and starts with its data as it \
-                       is, although only some volumes may have returned";
+        let warning = "the stack was stopped for `rollback --data`, which this cancels: it starts \
+                       with its data as it is";
         draft.changes.warnings.push(warning.to_owned());
     }
     draft.stage = Stage::Restored;
     draft.restored_deployment = target.origin;
     draft.changes.warnings.extend(target.warnings);
-    draft.changes.target = Some(target.description);
+    let keeps_data = draft.data_return.is_none()
+        && !Volumes::new(&draft.before).written_by_stack(&draft.stack).is_empty();
+    let effect_on_data = if keeps_data { " Its data stays as it is." } else { "" };
+    draft.changes.target = Some(target.description + effect_on_data);
     let earlier = &target.objects;
     let networks = earlier.networks.iter().map(|network| (Kind::Network, &network.spec.name));
     let secrets = earlier.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));

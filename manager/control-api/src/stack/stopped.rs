@@ -10,13 +10,13 @@ pub(super) fn is_stopped(state: &State, name: &str) -> bool {
     stack_services(state, name).any(|service| service.is_stopped)
 }
 
-/// A deployment must not start a stack of whose volumes only some have returned.
+/// A deployment must not start a stack whose volumes are about to return.
 pub(super) fn check_not_stopped(state: &State, name: &str) -> Result<(), Error> {
     if !is_stopped(state, name) {
         return Ok(());
     }
     Err(Error::Precondition(format!(
-        "stack {name} is stopped for a return of its data: finish that with `swarmctl rollback \
-         --data {name}`, or start it with its data as it is with `swarmctl rollback {name}`"
+        "stack {name} is stopped for a return of its data: wait for that with `swarmctl rollback \
+         --data {name}`"
     )))
 }

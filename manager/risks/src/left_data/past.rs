@@ -1,5 +1,7 @@
 //! Finds the successors of the uses that the leader has noted, as after `swarmctl stack rm`.
 
+use std::collections::BTreeSet;
+
 use store::VolumeKey;
 use types::Service;
 use types::container_spec::clean_path;
@@ -78,7 +80,8 @@ pub(super) fn used_by<'s>(
 }
 
 /// The volumes that a row has had in a removed stack with another name, such as `old_data` of
-/// service `old_db` for `new_data` of `new_db`. A deployer learns of none.
+/// service `old_db` for `new_data` of `new_db`. Many applications have such names, so the path must be
+/// the same, and the stack must have at least half of the old one's volumes. A deployer learns of none.
 fn namesakes<'s>(table: &Table<'s>, row: &Row<'_>) -> Option<Vec<Past<'s>>> {
     let stack = row.stack.filter(|_| table.inputs.deployer.is_none())?;
     let source = row.source_in(1);
@@ -87,9 +90,24 @@ fn namesakes<'s>(table: &Table<'s>, row: &Row<'_>) -> Option<Vec<Past<'s>>> {
     let mut found = Past::find(table.state, VolumeKey::endings(row.name(), &source), |_| true);
     found.retain(|past| {
         let other = past.source.strip_suffix(volume_end);
-        other.is_some_and(|other| past.users().contains(&format!("{other}{service_end}").as_str()))
+        other.is_some_and(|other| {
+            past.users().contains(&format!("{other}{service_end}").as_str())
+                && (past.layouts.is_empty()
+                    || past.layouts.iter().any(|old| old.target == row.target))
+                && resembles(table, stack, other)
+        })
     });
     Some(found)
+}
+
+/// Whether a stack mounts at least half of the volumes of the removed stack `old`, under its own name.
+fn resembles(table: &Table<'_>, stack: &str, old: &str) -> bool {
+    let is_own = |name: &str| name.strip_prefix(old).is_some_and(|end| end.starts_with(['_', '.']));
+    let volumes = table.state.nodes().flat_map(|node| Past::volumes_on(node, is_own));
+    let ends: BTreeSet<&str> = volumes.map(|past| &past.source[old.len()..]).collect();
+    let rows = table.state.services_of_stack(stack).flat_map(|service| table.rows(service));
+    let names: BTreeSet<String> = rows.map(|row| row.source_in(1)).collect();
+    2 * ends.iter().filter(|end| names.contains(&format!("{stack}{end}"))).count() >= ends.len()
 }
 
 /// The data of a removed stack, whose services and volumes can return with new names.

@@ -9,7 +9,7 @@ use types::volume_move::{MovePhase, VolumeMove};
 use types::{Task, Timestamp};
 use volumes::{Volumes, named_volumes};
 
-use super::phases::tasks_with_volumes;
+use super::nodes::tasks_with_volumes;
 
 /// The move to record for a task whose node has an import of a volume that the previous task of its
 /// slot used on another node, the source. `None` if there is no such volume, or for a

@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
 use types::image_copies::Holders;
-use types::node::{Availability, NodeState};
-use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
+use types::node::NodeState;
+use types::volume_move::{MovePhase, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
-use volumes::{
-    Volumes, has_volumes, hostname, name_on, named_volumes, note_switch, with_noted_slots,
-};
+use volumes::{Volumes, has_volumes, note_switch, with_noted_slots};
 
 use super::imports::import_move;
+use super::nodes::{cancel, connected_node, step_of, tasks_with_volumes, working_target};
 use super::stacks::StackMove;
 use super::start::{Bundle, MoveRequest};
-use super::{migrations, paths, restores};
+use super::{migrations, paths, restores, returns};
 use crate::stops::awaits_migration;
 
 /// Time for which clients can read the result of a move.
@@ -25,8 +24,6 @@ const RESULT_KEPT: Duration = Duration::from_secs(600);
 /// Time from the start of a move after which it is canceled if the target has caught up with the
 /// volumes, but still lacks an image of the tasks.
 const IMAGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
-/// Maximum length of the error of a node, in bytes.
-const ERROR_BYTES_MAX: usize = 500;
 
 /// Advances moves of volumes, and deletes those that are no longer needed. It also records which
 /// copies the tasks use.
@@ -77,7 +74,9 @@ impl Planner for VolumeMover {
         // kept too, because the successor of that task finds its volume through the whole chain.
         let mut followed = BTreeSet::<&String>::new();
         for moving in state.volume_moves() {
-            let expires_at = moving.changed_at.plus(RESULT_KEPT);
+            let is_finding = returns::has_failed(state, moving);
+            let kept_for = if is_finding { returns::FAILURE_KEPT } else { RESULT_KEPT };
+            let expires_at = moving.changed_at.plus(kept_for);
             let is_followed = moving.phase == MovePhase::Switched
                 && (moving.tasks.iter().any(|task| state.task(*task).is_some())
                     || names_of(moving).any(|name| followed.contains(name)));
@@ -90,9 +89,10 @@ impl Planner for VolumeMover {
                 }
                 plan.wake_at_latest(expires_at);
             }
-            let images_due_at = moving.changed_at.unless_ahead(now).plus(IMAGE_WAIT_MAX);
-            if moving.phase == MovePhase::Copying && now < images_due_at {
-                plan.wake_at_latest(images_due_at);
+            let wait = moving.return_order().map_or(IMAGE_WAIT_MAX, |_| returns::NODE_WAIT_MAX);
+            let due_at = moving.changed_at.unless_ahead(now).plus(wait);
+            if moving.phase == MovePhase::Copying && now < due_at {
+                plan.wake_at_latest(due_at);
             }
             let mut next = advance(state, moving, now);
             has_changed |= next.is_some();
@@ -117,9 +117,10 @@ impl Planner for VolumeMover {
                 paths::follow_switch(state, moving, &mut records);
             }
             let runs = due.into_iter().filter_map(|name| migrations::queue(state, name, now));
+            let services = runs.chain(returns::start(state, &switched));
             let stacks = records.into_iter().map(|record| Action::Update(record.into()));
             plan.transactions
-                .push(runs.chain(stacks).chain([Action::Update(cluster.into())]).collect());
+                .push(services.chain(stacks).chain([Action::Update(cluster.into())]).collect());
         }
         self.note_slots(state, &mut plan);
         plan
@@ -185,9 +186,10 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
     let advanced = match (moving.phase, &moving.restore) {
         (MovePhase::Copying, None) => begin_stop(state, &mut next, now),
         (MovePhase::Stopping, None) => switch(state, &mut next),
-        (MovePhase::Copying | MovePhase::Stopping, Some(restore)) => {
-            restores::advance(state, &mut next, restore)
-        }
+        (MovePhase::Copying | MovePhase::Stopping, Some(restore)) => match &restore.stack_return {
+            Some(order) => returns::advance(state, &mut next, order, now),
+            None => restores::advance(state, &mut next, restore),
+        },
         (MovePhase::Switched | MovePhase::Canceled, _) => {
             next.pending.retain(|id| {
                 state.node(*id).is_some_and(|node| step_of(node, moving.id) != MoveStep::Finished)
@@ -199,13 +201,6 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
         cancel(&mut next, error);
     }
     (next != *moving).then_some(VolumeMove { changed_at: now, ..next })
-}
-
-fn cancel(moving: &mut VolumeMove, mut error: String) {
-    error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
-    moving.phase = MovePhase::Canceled;
-    moving.tasks.clear();
-    moving.error = error;
 }
 
 /// Cancels a move for a user, and returns its ID.
@@ -224,6 +219,11 @@ pub fn cancel_move(
             && request.from.is_none_or(|from| from == moving.from)
     });
     match (matching.next(), matching.next()) {
+        (Some(moving), None)
+            if moving.phase == MovePhase::Stopping && moving.return_order().is_some() =>
+        {
+            Err(format!("volume {volume} returns with its stack, which has stopped already"))
+        }
         (Some(moving), None) => {
             cancel(moving, "a user has canceled the move".to_owned());
             moving.changed_at = now;
@@ -312,38 +312,6 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     connected_node(state, moving.from).map(drop)
 }
 
-/// A node that may still take part in a move.
-pub(super) fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
-    let name = hostname(state, id);
-    let node = state.node(id).ok_or_else(|| format!("node {name} was removed"))?;
-    match node.status.state {
-        NodeState::Down | NodeState::Disconnected => {
-            Err(format!("node {name} is {}", node.status.state))
-        }
-        NodeState::Unknown if node.status.is_unreachable => {
-            Err(format!("node {name} is unreachable"))
-        }
-        NodeState::Unknown | NodeState::Ready => Ok(node.as_ref()),
-    }
-}
-
-/// The target of a move. Fails if it is not connected, not active, or has reported a failure.
-pub(super) fn working_target<'s>(
-    state: &'s State,
-    moving: &VolumeMove,
-) -> Result<&'s Node, String> {
-    let target = connected_node(state, moving.to)?;
-    let name = target.hostname();
-    let availability = target.spec.availability;
-    if availability != Availability::Active {
-        return Err(format!("the availability of node {name} is {availability}"));
-    }
-    match report_of(target, moving.id) {
-        Some(report) if report.step == MoveStep::Failed => Err(report.error.clone()),
-        Some(_) | None => Ok(target),
-    }
-}
-
 /// The volumes of the move with their services. Fails if tasks now need further volumes with them.
 fn unchanged_bundle<'s>(
     state: &'s State,
@@ -358,26 +326,4 @@ fn unchanged_bundle<'s>(
         return Err(format!("a service now also needs volume {other}: try again"));
     }
     Ok(bundle)
-}
-
-/// The present and earlier tasks on the source that mount one of the volumes.
-pub(super) fn tasks_with_volumes(
-    state: &State,
-    source: &Node,
-    volumes: &BTreeSet<String>,
-) -> BTreeSet<TaskId> {
-    let tasks = state.tasks_on_node(source.id).filter(|task| {
-        let mut names = named_volumes(&task.spec).filter_map(|mount| name_on(source, mount, task));
-        !task.is_local() && names.any(|name| volumes.contains(&name))
-    });
-    tasks.map(|task| task.id).collect()
-}
-
-fn report_of(node: &Node, id: u64) -> Option<&MoveReport> {
-    let mut reports = node.description.as_ref()?.volume_moves.iter();
-    reports.find(|report| report.id == id)
-}
-
-pub(super) fn step_of(node: &Node, id: u64) -> MoveStep {
-    report_of(node, id).map_or(MoveStep::Copying, |report| report.step)
 }

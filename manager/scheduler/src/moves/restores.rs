@@ -22,8 +22,8 @@ use volumes::{Bond, Volumes, fixed_name, hostname, saved_mounts};
 
 use super::applications::Application;
 use super::migrations;
+use super::nodes::{connected_node, step_of, tasks_with_volumes, working_target};
 use super::paths::{self, Holder, Paths, node_of_neighbors, path_users};
-use super::phases::{connected_node, step_of, tasks_with_volumes, working_target};
 use super::start::{Bundle, best_target, check_room};
 use crate::backups::{is_ready, latest_task};
 
@@ -120,6 +120,7 @@ pub fn plan_restore(
             repeats_migrations,
             migrations: vec![],
             paths: paths.names,
+            stack_return: None,
         }),
     };
     paths::check(state, &moving).map(|()| moving)

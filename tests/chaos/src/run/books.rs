@@ -136,6 +136,7 @@ impl<'a> Team<'a> {
         let text = include_str!("books.yaml")
             .replace("$VERSION", &self.version.to_string())
             .replace("$DATABASE", &self.database_version.to_string())
+            .replace("$PORT", &PORT.to_string())
             .replace("$BEHAVIOR", &format!("{migration:?}"));
         Ok(std::fs::write(self.dir.join("compose.yaml"), text)?)
     }

@@ -5,6 +5,7 @@ x-service: &service
   # A deployer can only return to an operator's release if that has the firewall too.
   labels: { swarm.blocked: "nodes,link-local" }
 x-deploy: &deploy
+  resources: { limits: { memory: 128M } }
   restart_policy: { delay: 1s }
   update_config: { monitor: 0s }
   rollback_config: { monitor: 0s }
@@ -20,13 +21,14 @@ services:
     depends_on: [db]
     deploy:
       mode: replicated-job
+      resources: { limits: { memory: 128M } }
       restart_policy: { condition: none }
   web:
     <<: *service
     environment: { ROLE: Books, VERSION: "$VERSION" }
     depends_on:
       migrate: { condition: service_completed_successfully }
-    ports: ["8082:8080"]
+    ports: ["$PORT:8080"]
     deploy: *deploy
 volumes:
   data: {}

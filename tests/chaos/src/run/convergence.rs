@@ -144,6 +144,7 @@ fn check_containers(cluster: &Cluster, nodes: &[ListedNode], tasks: &[Task<'_>])
 fn has_no_witness(service: &str) -> bool {
     service.starts_with("wiki_")
         || service.starts_with("books_")
+        || service.starts_with("diary_")
         || service == Subject::Kiosk.service()
 }
 

@@ -142,6 +142,24 @@ mod slow {
     }
 
     #[test]
+    fn members_return_from_a_release_with_their_data() {
+        let Some(lab) = Playground::is_testable().then(harness::lab).flatten() else { return };
+        let mut example = Example::deploy(Playground::start(lab).unwrap());
+        let psql =
+            "swarmctl exec pg_postgres.1 psql -At postgresql://app:$(< password)@postgres/app";
+        let timeline = format!("{psql} -c 'SELECT timeline_id FROM pg_control_checkpoint()'");
+        example.run(&format!("{psql} -c 'CREATE TABLE kept AS SELECT 7'; {timeline} > ~/timeline"));
+        let leader = example.leader();
+        example.run("echo 'DROP TABLE kept;' >> schema.sql; swarmctl deploy | grep 'Saved pg_db1'");
+        example.run(&format!("! {psql} -c 'TABLE kept' && {timeline} | cmp - ~/timeline"));
+        assert_eq!(example.leader(), leader);
+
+        example.run("swarmctl rollback --data --yes");
+        example.wait_until_whole();
+        example.run(&format!("{psql} -c 'TABLE kept' | grep -x 7"));
+    }
+
+    #[test]
     fn no_confirmed_write_is_lost() {
         let Some(lab) = Playground::is_testable().then(harness::lab).flatten() else { return };
         let mut example = Example::deploy(Playground::start(lab).unwrap());

@@ -87,7 +87,7 @@ fn start_until(mut command: Command, text: &str) -> Child {
     child
 }
 
-/// Kills the client of a return while the database is still stopping.
+/// Kills the client of a return while the database is still stopping, until [`let_database_end`].
 fn interrupt_return(laptop: &Laptop, lab: &Lab) {
     let manager = lab.node(0);
     manager.run("exec shop_db busybox touch /data/hold");
@@ -97,12 +97,15 @@ fn interrupt_return(laptop: &Laptop, lab: &Lab) {
     manager.wait_printed("overview", "`swarmctl rollback --data shop`");
     client.kill().unwrap();
     client.wait().unwrap();
+}
+
+fn let_database_end(lab: &Lab) {
     let files = lab.nodes().iter().map(|node| node.state_dir().join("volumes/shop_data/data/hold"));
     files.filter(|file| file.exists()).for_each(|file| std::fs::remove_file(file).unwrap());
 }
 
 #[test]
-fn deployer_finishes_an_interrupted_return_after_a_failed_migration() {
+fn leader_finishes_the_interrupted_return_of_a_deployer_after_a_failed_migration() {
     if !has_controllers(&[Controller::Memory]) {
         return;
     }
@@ -125,17 +128,80 @@ fn deployer_finishes_an_interrupted_return_after_a_failed_migration() {
     interrupt_return(&ci, &lab);
     assert_eq!(history(manager)[2], "in progress:rollback to 1 with data");
     ci.refuses("deploy", "swarmctl rollback --data shop");
-    for expected in ["continues its return to deployment 1", "has already returned"] {
-        let output = ci.run("rollback --data");
-        assert!(output.contains(expected), "{output}");
-        assert_eq!(data(manager), "row schema 1\n");
-        assert_eq!(history(manager)[2..], ["succeeded:rollback to 1 with data"]);
-        assert_eq!(replaced_count(manager), 1);
-    }
+    let_database_end(&lab);
+    manager
+        .wait_printed("stack history --format {{.Result}}:{{.Summary}} shop", "succeeded:rollback");
+    let output = ci.run("rollback --data");
+    assert!(output.contains("has already returned"), "{output}");
+    assert_eq!(data(manager), "row schema 1\n");
+    assert_eq!(history(manager)[2..], ["succeeded:rollback to 1 with data"]);
+    assert_eq!(replaced_count(manager), 1);
     manager.wait_running("shop_web", 2);
     manager.wait_running("shop_agent", 1);
 
     write_version(&ci, "2");
     ci.run("deploy");
     assert_eq!(data(manager), "schema 1 2\n");
+}
+
+/// Each node has a volume and a path, so that all must pause, and switch, together.
+const SPREAD: &str = r"
+name: shop
+x-common: &common
+  image: busybox:1
+  stop_signal: SIGKILL
+  command: [busybox, sleep, '100VERSION']
+services:
+  db:
+    <<: *common
+    volumes: ['data:/data']
+    deploy: {update_config: {monitor: 0s}}
+  files:
+    <<: *common
+    volumes: ['PATH:/data']
+    deploy: {update_config: {monitor: 0s}, placement: {constraints: [node.role==worker]}}
+volumes: {data: {}}
+";
+
+#[test]
+fn recorded_copies_of_two_nodes_return_twice_and_after_a_move() {
+    let Some(lab) = swarm() else { return };
+    let manager = lab.node(0);
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let path = lab.dir().join("files").display().to_string();
+    std::fs::create_dir(&path).unwrap();
+    let release = |version: &str| {
+        laptop.write("compose.yaml", &SPREAD.replace("VERSION", version).replace("PATH", &path));
+        laptop.run("deploy")
+    };
+    let shell = |script: &str| {
+        ["shop_db", "shop_files"].map(|service| {
+            wait_ok(script, || manager.ctl(&["exec", service, "busybox", "sh", "-c", script]))
+        })
+    };
+    release("1");
+    let move_to = |node: &Node| manager.run(&format!("volume move shop_data --to {}", node.name()));
+    if manager.tasks("shop_db").unwrap()[0].node != manager.name() {
+        move_to(manager);
+    }
+    shell("echo first > /data/row");
+    for version in ["2", "3"] {
+        let output = release(version);
+        assert!(output.contains(&path) && output.contains("shop_data"), "{output}");
+        shell("echo damaged > /data/row");
+    }
+    for has_moved in [false, true] {
+        if has_moved {
+            move_to(lab.node(1));
+        }
+        let output = laptop.run("rollback --data --yes --to 1");
+        assert!(output.contains("what other programs have written"), "{output}");
+        assert_eq!(shell("busybox cat /data/row; echo again > /data/row"), ["first\n"; 2]);
+    }
+
+    let entries = manager.run("volume trash --format {{.ID}}:{{.Volume}}:{{.Reason}}");
+    let first = entries.lines().find(|line| line.ends_with(":shop_data:saved from deployment 1"));
+    manager.run(&format!("volume trash --empty {}", &first.unwrap()[..12]));
+    laptop.refuses("rollback --data --yes --to 1", "no longer in the trash");
+    assert_eq!(shell("busybox cat /data/row"), ["again\n"; 2]);
 }

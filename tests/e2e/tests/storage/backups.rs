@@ -84,14 +84,13 @@ fn service_returns_with_its_data_after_the_loss_of_its_node() {
     create_db(manager, "", WRITER);
     manager.refuses("service update --backup every=1h db", "backup setup");
     assert!(manager.finish("doctor", "").output.contains("its volumes have no backup"));
-    storage.set_up(&lab).unwrap();
     let describe = "stat -c '%a %u %g' /first /first/row; cat /first/row; readlink /first/link";
     shell(
         manager,
         "echo saved > /first/row; ln -s row /first/link; chown 7:8 /first /first/row; chmod 750 /first",
     );
     let saved = shell(manager, describe);
-    manager.run("service update -q --backup every=1h db");
+    storage.set_up(&lab).unwrap();
     manager.wait_output("backup ls --format {{.Name}}={{.State}}", "db.1=ok\n(swarm)=ok\n");
     let [first, second] = restored_counts(&lab);
     assert!(

@@ -94,7 +94,7 @@ fn write_postgres(base: &Layer, programs: &Layer, output: &Path) -> Result<()> {
     }
     let settings = json!({
         "User": "server",
-        "Env": ["PGDATA=/var/lib/postgresql/data"],
+        "Env": ["PGDATA=/var/lib/postgresql/data", "PG_MAJOR=15"],
         "Volumes": { "/var/lib/postgresql/data": {} },
         "Entrypoint": ["entrypoint.sh"],
         "Cmd": ["postgres", "--listen_addresses=*", "--jit=off"],

@@ -14,7 +14,7 @@ const HEIGHT: u32 = 820;
 /// Deploys the shop with backups, starts a canary release, and lets visitors order.
 const PREPARE: &str = "playground shop; cd shop
 swarmctl backup setup /mnt/backups --key-file backup.key
-BACKUP=every=1h swarmctl deploy
+swarmctl deploy
 swarmctl backup run
 swarmctl service update --image shop:2 --update-steps 20%,50%:10m shop_web
 while curl -s https://shop.example.com; do sleep 0.1; done > /dev/null 2>&1 &

@@ -40,6 +40,9 @@ pub(super) struct Operator {
     /// The backup of the managers, with the named risks and the last row of that time.
     saved: Option<(Arc<State>, Vec<Risk>, Row)>,
     has_restored_managers: bool,
+    pub(super) accepts_risks: bool,
+    /// The risks that the question of the last return has named.
+    pub(super) return_risks: Vec<Risk>,
 }
 
 fn nodes() -> impl Iterator<Item = NodeId> {
@@ -61,7 +64,17 @@ impl Operator {
         site.exchange_messages(&mut manager.world());
         let file = ComposeFile::default();
         let api = api.accepting(RiskKinds::default());
-        Self { runtime, manager, api, site, file, saved: None, has_restored_managers: false }
+        Self {
+            runtime,
+            manager,
+            api,
+            site,
+            file,
+            saved: None,
+            has_restored_managers: false,
+            accepts_risks: false,
+            return_risks: vec![],
+        }
     }
 
     pub(super) fn issue(&mut self, command: Command) -> Verdict {
@@ -70,7 +83,10 @@ impl Operator {
         let before = self.manager.publish();
         match command {
             Command::Wait(seconds) => return self.wait(seconds),
-            Command::AcceptRisks => self.api = self.api.clone().accepting(RiskKinds::all()),
+            Command::AcceptRisks => {
+                self.api = self.api.clone().accepting(RiskKinds::all());
+                self.accepts_risks = true;
+            }
             Command::Edit(edit) => self.file.edit(edit),
             Command::Deploy => self.deploy()?,
             Command::DataRollback => self.roll_back_data()?,
@@ -106,9 +122,8 @@ impl Operator {
     /// if the user has to decide about its data, and then has to give a reason.
     pub(super) fn heal(&mut self) -> Verdict {
         self.issue(Command::NodesUp)?;
-        // This starts a stack whose return of data was interrupted.
-        if self.manager.publish().services().any(|service| service.is_stopped) {
-            self.issue(Command::StackRollback)?;
+        if self.manager.publish().volume_moves().iter().any(|own| own.return_order().is_some()) {
+            self.issue(Command::Wait(30))?;
         }
         for command in [Command::Deploy, Command::Scale(1), Command::Wait(30)] {
             self.issue(command)?;
@@ -158,6 +173,7 @@ impl Operator {
             remaining -= step;
             nodes().try_for_each(|node| self.work(node))?;
             self.site.exchange_messages(&mut self.manager.world());
+            self.stop_prepared_stack()?;
             self.advance(Duration::from_secs(step))?;
         }
         let world = self.manager.world();

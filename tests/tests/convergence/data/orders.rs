@@ -62,7 +62,7 @@ impl Repositories {
 }
 
 impl Site {
-    fn machine(&mut self, node: NodeId) -> &mut Machine {
+    pub(super) fn machine(&mut self, node: NodeId) -> &mut Machine {
         self.machines.get_mut(&node).expect("a destroyed machine does no work")
     }
 
@@ -109,6 +109,11 @@ impl Site {
                 (MoveStep::Finished, _) => step,
                 _ if order.phase.is_decided() => self.settle(world, node, &order).unwrap_or(step),
                 _ if order.to != node => step,
+                (MoveStep::Copying, Some(Restore { stack_return: Some(part), .. }))
+                    if order.phase == MovePhase::Copying =>
+                {
+                    self.stage_return(&order, part, world.now())
+                }
                 // A transfer starts in `Copying`, so a restart of the daemon has lost this one.
                 (MoveStep::Copying, _) if order.phase != MovePhase::Copying => MoveStep::Failed,
                 (MoveStep::Copying, Some(restore)) => {
@@ -217,7 +222,9 @@ impl Site {
         if order.phase == MovePhase::Switched {
             self.switched.insert(name.clone());
         }
-        if let Some(row) = restored_row.filter(|_| order.phase == MovePhase::Switched)
+        if order.restore.as_ref().is_some_and(|restore| restore.stack_return.is_some()) {
+            self.keep_replaced(order);
+        } else if let Some(row) = restored_row.filter(|_| order.phase == MovePhase::Switched)
             && let Some(restore) = &order.restore
             && !self.restores_removed_replica(world, order, name)
         {

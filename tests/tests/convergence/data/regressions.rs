@@ -149,8 +149,8 @@ fn each_way_back_returns_the_confirmed_rows() {
 
     #[rustfmt::skip]
     let sequences: [(&[Command], &[Command]); 5] = [
-        (&[Edit(DestructiveVersion), Deploy, Wait(30)], &[DataRollback]),
-        (&[Edit(DestructiveVersion), Deploy, Wait(30), StackRollback, Wait(30)], &[DataRollback]),
+        (&[Edit(DestructiveVersion), Deploy, Wait(30)], &[DataRollback, Wait(8)]),
+        (&[Edit(DestructiveVersion), Deploy, Wait(30), StackRollback, Wait(30)], &[DataRollback, Wait(8)]),
         (&[Scale(0), Wait(4), RemoveVolume(Data)], &[RestoreVolume]),
         (&[RemoveStack, Wait(4), Prune], &[RestoreVolume]),
         (&[RemoveStack, Wait(4), Prune], &[RestoreVolume, Drain(Data), Deploy, Wait(4)]),

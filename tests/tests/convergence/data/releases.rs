@@ -1,15 +1,12 @@
-//! `deploy` and `rollback --data`, whose clients call the managers and the nodes in turn.
+//! `deploy`, whose client calls the managers and the nodes in turn, and `rollback --data`.
 
-use futures::FutureExt as _;
-use manager::control_api::{DeployStack, ReturnData};
+use manager::control_api::{DeployStack, ReturnData, SavingRequest, StackStopper};
 use types::deployment::data::DataProgress;
+use types::stack::saving::SavedData;
 
 use super::operator::Operator;
 use super::stack::STACK;
 use crate::convergence::search::Verdict;
-
-/// The time in which the tasks of a stack end, if their nodes respond.
-const STOP_SECS: u64 = 4;
 
 impl Operator {
     /// Saves the data that the preview names, and deploys the compose file.
@@ -23,9 +20,15 @@ impl Operator {
         if plan.risks.iter().any(|risk| !risk.is_accepted) {
             return Ok(());
         }
-        if let Some(saving) = &plan.saving {
-            self.site.save(saving);
+        let saved = plan.saving.as_ref().map(|saving| self.site.save(saving));
+        let is_complete = saved.as_ref().is_none_or(|(_, is_complete)| *is_complete);
+        if !is_complete && !self.accepts_risks {
+            return Ok(());
         }
+        let copies = saved.map(|(copies, _)| copies).unwrap_or_default();
+        let saved = Some(SavedData { plan: plan.saving, copies });
+        let saving = SavingRequest { saved, ..SavingRequest::default() };
+        let request = DeployStack { saving, ..request };
         let Ok(plan) = self.call(self.api.deploy_stack(request)) else { return Ok(()) };
         if let Some(image) = self.file.take_destructive_image() {
             self.site.plan_damage(&before, &self.file.volume(), image)?;
@@ -33,34 +36,31 @@ impl Operator {
         self.site.ledger.check_command(&before, &self.manager.publish(), plan.risks)
     }
 
-    /// If the tasks do not end in time, the user interrupts the command, and the stack stays stopped.
+    /// Returns when the managers have accepted it, so that later commands and faults meet each step.
     pub(super) fn roll_back_data(&mut self) -> Verdict {
         let before = self.manager.publish();
-        let preview =
-            ReturnData { stack: STACK.to_owned(), dry_run: true, ..ReturnData::default() };
-        let Ok(plan) = self.call(self.api.stop_for_data(preview.clone())) else { return Ok(()) };
+        let stack = STACK.to_owned();
+        let attempt = before.version().index;
+        let preview = ReturnData { stack, dry_run: true, attempt, ..ReturnData::default() };
+        let Ok(plan) = self.call(self.api.return_data(preview.clone())) else { return Ok(()) };
         if plan.progress != DataProgress::Planned {
             return Ok(());
         }
-        let volumes = self.site.select_entries(&plan);
+        let volumes = plan.recorded.expect("each deployment has a record").copies;
         let request = ReturnData { dry_run: false, present: plan.present, volumes, ..preview };
-        let api = self.api.clone();
-        let mut stop = Box::pin(api.stop_for_data(request));
-        let mut result = self.runtime.block_on(async { (&mut stop).now_or_never() });
-        if matches!(result, Some(Err(_))) {
+        if self.call(self.api.return_data(request)).is_ok() {
+            self.return_risks = plan.plan.risks;
+        }
+        Ok(())
+    }
+
+    /// Takes the leader's step that stores the earlier specs of a return.
+    pub(super) fn stop_prepared_stack(&mut self) -> Verdict {
+        if scheduler::prepared_return(self.manager.world().state()).is_none() {
             return Ok(());
         }
-        self.site.ledger.check_command(&before, &self.manager.publish(), plan.plan.risks)?;
-        self.site.exchange_messages(&mut self.manager.world());
-        self.wait(STOP_SECS)?;
-        self.manager.publish();
-        result = result.or_else(|| self.runtime.block_on(async { (&mut stop).now_or_never() }));
-        let Some(Ok(stopped)) = result else { return Ok(()) };
-        for volume in &stopped.data.volumes {
-            self.site.exchange(&self.manager.world(), volume);
-        }
-        self.site.exchange_messages(&mut self.manager.world());
-        self.call(self.api.start_after_data(STACK, stopped.present)).unwrap();
-        Ok(())
+        let before = self.manager.publish();
+        self.call(StackStopper::new(&self.api, self.manager.clone()).step()).unwrap();
+        self.site.ledger.check_command(&before, &self.manager.publish(), self.return_risks.clone())
     }
 }

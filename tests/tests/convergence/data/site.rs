@@ -47,6 +47,8 @@ pub(super) struct Machine {
 
 #[derive(Default)]
 pub(super) struct Site {
+    /// The number of copies that deployments have saved.
+    pub(super) copy_count: u64,
     /// The machines that were not destroyed.
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) repositories: Repositories,
@@ -132,11 +134,7 @@ impl Machine {
         let Some(removed) = self.disk.volumes.remove(name) else { return };
         self.daemon.removed_volumes.push(name.to_owned());
         ledger.note_removal(name, &removed.rows);
-        self.disk.trash.push(Entry {
-            volume: name.to_owned(),
-            rows: removed.rows,
-            saved_from: None,
-        });
+        self.disk.trash.push(Entry { volume: name.to_owned(), rows: removed.rows, saved_as: None });
     }
 
     pub(super) fn is_moving(&self, name: &str) -> bool {

@@ -1,19 +1,20 @@
 //! The trash of the machines, and the ways back from it. The managers select the volumes to save and
 //! the deployment to return to. Entries never expire here, and disks never fill up.
 
-use std::collections::BTreeSet;
-
 use store::State;
 use swarm_tests::scenario::World;
+use types::deployment::ReturnOrder;
 use types::deployment::ReturnedVolume;
-use types::deployment::data::DataRollback;
-use types::stack::saving::{SavePlan, Storage};
+use types::stack::saving::SavePlan;
+use types::volume::{old_copy_name, restored_name};
+use types::volume_move::{MoveOrder, MoveStep};
+use types::volume_trash::TrashEntry;
 use types::{NodeId, Timestamp};
 
-use super::disk::Volume;
+use super::disk::{Fence, Volume};
 use super::excuses::Excuse;
 use super::ledger::{Rows, is_wanted};
-use super::site::{Machine, Site, used_volumes};
+use super::site::{Machine, Site};
 use super::stack::{Role, volume_of};
 use crate::convergence::search::{Verdict, ensure};
 
@@ -21,8 +22,8 @@ use crate::convergence::search::{Verdict, ensure};
 pub(super) struct Entry {
     pub(super) volume: String,
     pub(super) rows: Rows,
-    /// For a copy that a deployment has saved, the creation time of the deployment that it has left.
-    pub(super) saved_from: Option<Timestamp>,
+    /// The ID of a copy that a deployment has saved.
+    pub(super) saved_as: Option<String>,
 }
 
 impl Machine {
@@ -32,18 +33,26 @@ impl Machine {
 }
 
 impl Site {
-    /// Saves the volumes of a plan, as `deploy` does.
-    pub(super) fn save(&mut self, plan: &SavePlan) {
+    /// Saves the volumes of a plan, as `deploy` does. Returns the copies, and whether none has failed.
+    pub(super) fn save(&mut self, plan: &SavePlan) -> (Vec<ReturnedVolume>, bool) {
+        let mut copies = vec![];
+        let mut is_complete = true;
         for data in &plan.data {
-            if let Storage::Node { id: node, .. } = data.storage
-                && let Some(machine) = self.machines.get_mut(&node)
-                && machine.is_available(&data.name)
-            {
-                let rows = machine.disk.volumes[&data.name].rows.clone();
-                let saved_from = Some(plan.saved.deployed_at);
-                machine.disk.trash.push(Entry { volume: data.name.clone(), rows, saved_from });
-            }
+            let Some(node) = data.node() else { continue };
+            let machine = self.machines.get_mut(&node);
+            let Some(machine) = machine.filter(|own| own.is_available(&data.name)) else {
+                is_complete = false;
+                continue;
+            };
+            self.copy_count += 1;
+            let id = self.copy_count.to_string();
+            let volume = data.name.clone();
+            let entry = TrashEntry { id: id.clone(), volume: volume.clone(), ..Default::default() };
+            copies.push(ReturnedVolume::of_entry(Some(node), &entry));
+            let rows = machine.disk.volumes[&volume].rows.clone();
+            machine.disk.trash.push(Entry { volume, rows, saved_as: Some(id) });
         }
+        (copies, is_complete)
     }
 
     /// Lets the next task with this image destroy the last confirmed row of a volume. If the database
@@ -104,7 +113,7 @@ impl Site {
         for (node, machine) in self.machines.iter_mut().filter(|(_, machine)| machine.is_connected)
         {
             let is_removed = |entry: &Entry| {
-                entry.volume == name && entry.saved_from.is_none() && entry.rows.contains(&row)
+                entry.volume == name && entry.saved_as.is_none() && entry.rows.contains(&row)
             };
             if let Some(index) = machine.disk.trash.iter().rposition(is_removed) {
                 let rows = machine.disk.trash.remove(index).rows;
@@ -116,44 +125,38 @@ impl Site {
         }
     }
 
-    /// Selects the entries of a rollback as its client does: the newest copy of the earliest suitable
-    /// deployment. The index of an entry serves as its ID.
-    pub(super) fn select_entries(&self, plan: &DataRollback) -> Vec<ReturnedVolume> {
-        let copies = plan.volumes.iter().filter_map(|view| Some((&view.name, view.node?)));
-        let selected = BTreeSet::from_iter(copies).into_iter().filter_map(|(name, node)| {
-            let machine = self.machines.get(&node).filter(|machine| machine.is_available(name))?;
-            let index = plan.suitable.iter().find_map(|time| {
-                let mut entries = machine.disk.trash.iter();
-                entries.rposition(|entry| entry.volume == *name && entry.saved_from == Some(*time))
-            })?;
-            Some(ReturnedVolume {
-                name: name.clone(),
-                node: Some(node),
-                saved_at: Timestamp::default(),
-                source: index.to_string(),
-                service: String::new(),
-                slot: 0,
-            })
-        });
-        selected.collect()
+    /// Duplicates the entries of a return beside their volumes.
+    pub(super) fn stage_return(
+        &mut self,
+        order: &MoveOrder,
+        part: &ReturnOrder,
+        now: Timestamp,
+    ) -> MoveStep {
+        for copy in &part.copies {
+            let sender = copy.node.and_then(|node| self.machines.get(&node));
+            let mut entries =
+                sender.iter().filter(|own| own.is_connected).flat_map(|own| &own.disk.trash);
+            let entry = entries.find(|entry| entry.saved_as.as_ref() == Some(&copy.source));
+            let rows = entry.map(|entry| entry.rows.clone());
+            let disk = &mut self.machine(order.to).disk;
+            let Some(rows) = rows.filter(|_| disk.fence(&copy.name).is_none()) else {
+                return MoveStep::Failed;
+            };
+            let staged = Volume { rows, fence: Some(Fence::Incoming(order.id)), imported_at: now };
+            disk.volumes.insert(restored_name(&copy.name, order.id), staged);
+        }
+        MoveStep::Verified
     }
 
-    /// Exchanges a volume of a stopped stack with its entry.
-    pub(super) fn exchange(&mut self, world: &World, returned: &ReturnedVolume) {
-        let name = &returned.name;
-        let node = returned.node.expect("an entry has a node");
-        let machine = self.machines.get_mut(&node).expect("no fault interrupts the command");
-        // The node refuses while another container uses the volume.
-        if !machine.is_available(name) || used_volumes(world, node).contains(name) {
-            return;
-        }
-        let entry = &mut machine.disk.trash[returned.source.parse::<usize>().unwrap()];
-        let volume = machine.disk.volumes.get_mut(name).unwrap();
-        std::mem::swap(&mut entry.rows, &mut volume.rows);
-        entry.saved_from = None;
-        volume.imported_at = world.now();
-        if self.ledger.note_removal(name, &entry.rows) {
-            self.ledger.bring_back(name, &volume.rows, node);
+    /// Moves the volumes that a return has replaced into the trash.
+    pub(super) fn keep_replaced(&mut self, order: &MoveOrder) {
+        for name in &order.volumes {
+            let disk = &mut self.machines.get_mut(&order.to).expect("it has just settled").disk;
+            let Some(old) = disk.volumes.remove(&old_copy_name(name, order.id)) else { continue };
+            if self.ledger.note_removal(name, &old.rows) {
+                self.ledger.bring_back(name, &disk.volumes[name].rows, order.to);
+            }
+            disk.trash.push(Entry { volume: name.clone(), rows: old.rows, saved_as: None });
         }
     }
 }

@@ -1,100 +1,97 @@
-//! Saves the volumes of a stack before a deployment.
+//! Saves the volumes and paths of a stack before a deployment.
 //!
 //! ```text
-//! select    the volumes within the limits, and the scheduled backups that include any volume
-//! copy      all of them while their containers run
+//! select    those that have data, and the scheduled backups that include any of them
+//! reserve   them, once no backup, move or other deployment has them
+//! copy      all of them while their containers run, and run the backup commands
 //! pause     the containers once, for the last pass of each copy
-//! respond   the deployment continues
 //! deliver   the copies are synced and put into the trash, and the backups upload theirs
+//! respond   the deployment continues
 //! ```
 //!
 //! A copy whose caller has left before the end of the pause is dropped, because the deployment may
 //! have continued and changed the data.
 
 mod job;
+mod meeting;
 mod selection;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use background::on_thread;
 use failure::chain;
 use runtime::Container;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use types::Timestamp;
 use types::deployer::Confinement;
-use types::volume_trash::SavedCopy;
-use volume::{Cost, Export, VolumeStore};
+use types::stack::STACK_LABEL;
+use types::stack::saving::SaveStep;
+use types::volume_trash::{SavedCopy, TrashEntry};
+use types::{TaskId, Timestamp};
+use volume::{Export, VolumeStore};
 
 use self::job::Job;
+use self::meeting::Meeting;
+pub(super) use self::meeting::Meetings;
+use super::command::{self, CommandError};
 use super::{Volumes, pause};
 use crate::{ContainerParts, Error, ErrorKind, require_container_parts};
 
 const NAMES_MAX: usize = 1000;
-/// How long a backup, an export or a starting container may delay the save.
+/// How long a starting container may delay the pause.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUSY_POLL: Duration = Duration::from_millis(100);
-
-#[derive(Clone, Copy)]
-struct Limits {
-    /// For all copies in the trash together.
-    cost: Cost,
-    pause: Duration,
-    /// For the passes before the pause.
-    time: Duration,
-}
-
-impl Limits {
-    const USUAL: Self = Self {
-        cost: Cost { bytes: 2 << 30, files: 50_000 },
-        pause: Duration::from_secs(2),
-        time: Duration::from_secs(30),
-    };
-    const HIGHEST: Self =
-        Self { cost: Cost::MAX, pause: Duration::from_secs(60), time: Duration::from_hours(24) };
-}
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const LONG_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// If the passes so far took longer, many files may have changed since, so another one follows.
+const QUICK_PASSES_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default)]
 pub struct SaveRequest {
     pub stack: String,
     pub names: BTreeSet<String>,
     pub saved: SavedCopy,
-    /// Raises the limits, and delays the response until the copies are in the trash.
-    pub is_unlimited: bool,
+    /// The shell commands with which tasks of the stack write their data to the disk.
+    pub commands: BTreeMap<TaskId, String>,
+    /// With a number, each step waits for [`Volumes::advance_save`].
+    pub meeting: Option<u64>,
+    pub allows_long_pause: bool,
     /// Only selects the volumes.
     pub dry_run: bool,
     pub deployer: Option<Confinement>,
 }
 
-/// The results for volumes by their names, and for backups by those of their slots.
 #[derive(Clone, Debug, Default)]
 pub struct SaveReport {
-    /// Each saved volume has its size in bytes.
-    pub results: BTreeMap<Subject, Result<u64, Omission>>,
+    pub results: BTreeMap<Subject, Result<Saved, Omission>>,
     /// `None` if no container was running.
     pub pause: Option<Duration>,
 }
 
+#[derive(Clone, Debug, Default)]
+pub struct Saved {
+    pub size_bytes: u64,
+    /// `None` for a backup, and in a dry run.
+    pub entry: Option<TrashEntry>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
+    /// A volume or a path.
     Volume(String),
+    /// The writes that a service with this name has not put on the disk yet.
+    Memory(String),
+    /// The backup of a slot with this name.
     Backup(String),
 }
 
 /// The reason why something was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Omission {
-    #[error("over 2 GiB")]
-    TooLarge,
-    #[error("over 50,000 files")]
-    TooManyFiles,
     #[error("the disk has no room")]
     NoRoom,
-    #[error("the copy took over {} s", .0.as_secs())]
-    TooSlow(Duration),
     #[error("needs a pause of over {} s", .0.as_secs())]
     LongPause(Duration),
     #[error("its backups make no copy")]
@@ -130,26 +127,24 @@ impl Volumes {
         }
         let parts = require_container_parts(self.parts.as_ref())?.clone();
         self.note_stopped_containers().await?;
-        let limits = if request.is_unlimited { Limits::HIGHEST } else { Limits::USUAL };
         let save = Save {
             store: self.store.clone(),
             parts,
+            pause_max: if request.allows_long_pause { LONG_PAUSE_MAX } else { PAUSE_MAX },
+            meeting: request.meeting.map(|number| self.meetings.join(number)),
             request: Arc::new(request),
-            limits,
-            deadline: Instant::now() + limits.time,
             caller_left: CancellationToken::new(),
             report: SaveReport::default(),
         };
         let _leaving = save.caller_left.clone().drop_guard();
-        let (respond, response) = oneshot::channel();
         // The work is spawned, so that a client that disconnects cannot leave containers paused.
-        self.exports.spawn(Box::pin(save.run(respond, self.deliveries.clone())));
-        response.await.map_err(|_| ErrorKind::Internal.error("the save has ended without a result"))
+        let ended = self.exports.spawn(Box::pin(save.run())).await;
+        ended.map_err(|_| ErrorKind::Internal.error("the save has ended without a result"))
     }
 
-    /// Waits until the copies that callers know of are in the trash.
-    pub(super) async fn until_saved(&self) {
-        self.deliveries.closed().await;
+    /// Lets the save with this number advance to a step, and waits until it is there.
+    pub async fn advance_save(&self, meeting: u64, step: SaveStep) {
+        self.meetings.join(meeting).advance(step).await;
     }
 }
 
@@ -157,37 +152,43 @@ struct Save {
     store: VolumeStore,
     parts: ContainerParts,
     request: Arc<SaveRequest>,
-    limits: Limits,
-    /// The end of the passes before the pause.
-    deadline: Instant,
+    pause_max: Duration,
+    meeting: Option<Arc<Meeting>>,
     caller_left: CancellationToken,
     report: SaveReport,
 }
 
 impl Save {
-    async fn run(mut self, respond: oneshot::Sender<SaveReport>, deliveries: super::Deliveries) {
-        let jobs = self.select().await;
+    async fn run(mut self) -> SaveReport {
+        let mut jobs = self.select().await;
         if self.request.dry_run {
-            return drop(respond.send(self.report));
+            return self.report;
         }
-        let mut exports = BTreeMap::new();
-        let jobs = self.copy(jobs, &mut exports).await;
+        if let Some(meeting) = &self.meeting {
+            self.caller_left.run_until_cancelled(meeting.begin()).await;
+        }
+        let exports = self.reserve(&mut jobs).await;
+        self.meet(SaveStep::Reserved).await;
+        let jobs = self.copy(jobs, &exports).await;
+        self.run_commands().await;
         let jobs = self.fit_into_pause(jobs).await;
+        self.meet(SaveStep::Copied).await;
         let needed = |(name, _): &(String, _)| jobs.iter().any(|job| job.volumes.contains(name));
         let exports = exports.into_iter().filter(needed);
         // The threads of the passes have ended, so no export is shared any longer.
         let exports = exports.filter_map(|(_, export)| Arc::into_inner(export)).collect();
         let (jobs, moment) = self.finish(jobs, exports).await;
-        if self.caller_left.is_cancelled() {
-            return;
+        if !self.caller_left.is_cancelled() {
+            self.deliver(jobs, moment).await;
         }
-        let _delivery = deliveries.subscribe();
-        if self.request.is_unlimited {
-            self.deliver(jobs, moment).await;
-            drop(respond.send(self.report));
-        } else {
-            drop(respond.send(self.report.clone()));
-            self.deliver(jobs, moment).await;
+        self.meeting.inspect(|meeting| meeting.end());
+        self.report
+    }
+
+    /// Waits until the other nodes have reached this step too.
+    async fn meet(&self, step: SaveStep) {
+        if let Some(meeting) = &self.meeting {
+            self.caller_left.run_until_cancelled(meeting.wait_at(step)).await;
         }
     }
 
@@ -197,81 +198,68 @@ impl Save {
     }
 
     /// Makes the passes before the pause, and returns the jobs that have succeeded.
-    async fn copy(
-        &mut self,
-        jobs: Vec<Job>,
-        exports: &mut BTreeMap<String, Arc<Export>>,
-    ) -> Vec<Job> {
-        let busy_until = Instant::now() + BUSY_WAIT_MAX;
+    async fn copy(&mut self, jobs: Vec<Job>, exports: &BTreeMap<String, Arc<Export>>) -> Vec<Job> {
         let mut copied = vec![];
         for job in jobs {
-            let subject = job.subject.clone();
-            let too_slow = Omission::TooSlow(self.limits.time);
-            let result = match self.reserve(&job.volumes, exports, busy_until).await {
-                Ok(own) => {
-                    self.pass(job, self.deadline, too_slow, move |job| job.begin(&own)).await
-                }
-                Err(error) => Err(error.into()),
-            };
-            match result {
-                Ok(job) => copied.push(job),
-                Err(omission) => self.omit(subject, omission),
-            }
+            let own = Vec::from_iter(job.volumes.iter().map(|name| Arc::clone(&exports[name])));
+            copied.extend(self.pass(job, None, move |job| job.begin(&own)).await);
         }
         copied
     }
 
-    /// Returns the exports of these volumes, and adds those that `exports` lacks.
-    async fn reserve(
-        &self,
-        names: &BTreeSet<String>,
-        exports: &mut BTreeMap<String, Arc<Export>>,
-        busy_until: Instant,
-    ) -> Result<Vec<Arc<Export>>, volume::Error> {
-        let mut own = vec![];
-        for name in names {
-            while !exports.contains_key(name) {
-                match self.store.begin_export(name) {
-                    Err(error) if error.is_temporary() && Instant::now() < busy_until => {
-                        sleep(BUSY_POLL).await;
-                    }
-                    export => drop(exports.insert(name.clone(), Arc::new(export?))),
+    /// After a failure, the copies still have what is on the disk.
+    async fn run_commands(&mut self) {
+        let request = Arc::clone(&self.request);
+        let is_permitted =
+            request.deployer.as_ref().is_none_or(|deployer| deployer.has_stack(&request.stack));
+        for (id, text) in request.commands.iter().filter(|_| is_permitted) {
+            let task = self.parts.executor.task_with_data(*id);
+            let Some(task) = task
+                .filter(|task| task.spec.container.labels.get(STACK_LABEL) == Some(&request.stack))
+            else {
+                continue;
+            };
+            let running = command::run(&self.parts, *id, text);
+            match self.caller_left.run_until_cancelled(running).await {
+                None | Some(Ok(()) | Err(CommandError::TaskEnded)) => {}
+                Some(Err(error)) => {
+                    let reason = format!("its backup command has failed: {}", chain(&error));
+                    let subject = Subject::Memory(task.service_name.to_string());
+                    self.omit(subject, Omission::Failed(reason));
                 }
             }
-            own.push(Arc::clone(&exports[name]));
         }
-        Ok(own)
     }
 
     /// Leaves out the jobs whose last passes would exceed the pause.
     async fn fit_into_pause(&mut self, jobs: Vec<Job>) -> Vec<Job> {
-        if jobs.iter().map(|job| job.pass_time).sum::<Duration>() <= self.limits.pause {
+        let spent: Duration = jobs.iter().map(|job| job.pass_time).sum();
+        if spent <= QUICK_PASSES_MAX && self.request.commands.is_empty() {
             return jobs;
         }
         // A first pass copies everything. Only a trial of the last one shows how long that takes.
         let mut pause = Duration::ZERO;
         let mut fitting = vec![];
         for job in jobs {
-            let subject = job.subject.clone();
-            let limit = job.pause_limit(self.limits.pause);
-            let deadline = self.deadline + limit;
-            match self.pass(job, deadline, Omission::LongPause(limit), Job::finish).await {
-                Ok(job) if pause + job.pass_time <= limit => {
-                    pause += job.pass_time;
-                    fitting.push(job);
-                }
-                Ok(_) => self.omit(subject, Omission::LongPause(limit)),
-                Err(omission) => self.omit(subject, omission),
+            let mut tried = self.pass(job, None, Job::finish).await;
+            // The first trial also has the changes that have piled up, such as a dump.
+            if let Some(slow) = tried.take_if(|job| job.pass_time > QUICK_PASSES_MAX) {
+                tried = self.pass(slow, None, Job::finish).await;
             }
+            let Some(job) = tried else { continue };
+            if pause + job.pass_time > self.pause_max {
+                self.omit(job.subject, Omission::LongPause(self.pause_max));
+                continue;
+            }
+            pause += job.pass_time;
+            fitting.push(job);
         }
         fitting
     }
 
     /// Makes the last passes in one pause. Returns the jobs that it has covered, and its moment.
     async fn finish(&mut self, jobs: Vec<Job>, exports: Vec<Export>) -> (Vec<Job>, Timestamp) {
-        let usual = self.limits.pause;
-        let longest = jobs.iter().map(|job| job.pause_limit(usual)).fold(usual, Duration::max);
-        let (mut held, start) = match self.hold(&exports, longest).await {
+        let (held, start) = match self.hold(&exports, self.pause_max).await {
             Ok(paused) => paused,
             Err(error) => {
                 for job in jobs {
@@ -281,27 +269,31 @@ impl Save {
             }
         };
         let moment = Timestamp::now();
+        let deadline = start + self.pause_max;
         let mut finished = vec![];
-        let mut open = VecDeque::from(jobs);
-        while let Some(job) = open.pop_front() {
-            let subject = job.subject.clone();
-            let limit = job.pause_limit(usual);
-            match self.pass(job, start + limit, Omission::LongPause(limit), Job::finish).await {
-                // The shims end the pause by themselves at its limit.
-                Ok(job) if held.iter().all(Container::is_held) => finished.push(job),
-                Ok(_) => self.omit(subject, Omission::LongPause(limit)),
-                Err(omission) => self.omit(subject, omission),
+        // A slow backup must not cost the release its copies, so it comes after the meeting.
+        let (backups, copies): (Vec<_>, Vec<_>) = jobs.into_iter().partition(Job::is_backup);
+        for (jobs, step) in [(copies, Some(SaveStep::Paused)), (backups, None)] {
+            let mut passed = vec![];
+            for job in jobs {
+                passed.extend(self.pass(job, Some(deadline), Job::finish).await);
             }
-            // A container continues as soon as its own volumes are copied.
-            let done: Vec<_>;
-            (held, done) = held.into_iter().partition(|own| is_needed(own, &open, &exports));
-            if let Err(error) = pause::release(&[], &done).await {
-                tracing::warn!(%error, "failed to end the pause of a deployment");
+            let mut has_met = true;
+            if let Some(step) = step {
+                has_met = tokio::time::timeout_at(deadline, self.meet(step)).await.is_ok();
             }
-            if !done.is_empty() {
-                self.report.pause = Some(start.elapsed().min(longest));
+            // The shims end the pause by themselves at its limit.
+            if has_met && held.iter().all(Container::is_held) {
+                finished.append(&mut passed);
+            }
+            for job in passed {
+                self.omit(job.subject, Omission::LongPause(self.pause_max));
             }
         }
+        if let Err(error) = pause::release(&exports, &held).await {
+            tracing::warn!(%error, "failed to end the pause of a deployment");
+        }
+        self.report.pause = (!held.is_empty()).then(|| start.elapsed().min(self.pause_max));
         (finished, moment)
     }
 
@@ -325,17 +317,14 @@ impl Save {
         }
     }
 
-    /// Runs and times a step of a job on a thread. At the `deadline`, it fails with `late`.
+    /// Runs and times a step of a job on a thread. Returns the job, unless that fails or is late.
     async fn pass(
-        &self,
+        &mut self,
         mut job: Job,
-        deadline: Instant,
-        late: Omission,
+        deadline: Option<Instant>,
         step: impl FnOnce(&mut Job) -> Result<(), Omission> + Send + 'static,
-    ) -> Result<Job, Omission> {
-        if Instant::now() >= deadline || self.caller_left.is_cancelled() {
-            return Err(late);
-        }
+    ) -> Option<Job> {
+        let subject = job.subject.clone();
         let stop = job.stop.clone();
         let mut work = std::pin::pin!(on_thread(move || {
             let start = Instant::now();
@@ -343,34 +332,34 @@ impl Save {
             job.pass_time = start.elapsed();
             Ok(job)
         }));
-        tokio::select! {
-            result = &mut work => return result,
-            () = tokio::time::sleep_until(deadline) => {}
-            () = self.caller_left.cancelled() => {}
+        let expiry = futures::future::OptionFuture::from(deadline.map(tokio::time::sleep_until));
+        let timely = tokio::select! {
+            result = &mut work => Some(result),
+            Some(()) = expiry => None,
+            () = self.caller_left.cancelled() => None,
+        };
+        if timely.is_none() {
+            stop.cancel();
+            drop(work.await);
         }
-        stop.cancel();
-        drop(work.await);
-        Err(late)
+        let result = timely.unwrap_or(Err(Omission::LongPause(self.pause_max)));
+        result.map_err(|omission| self.omit(subject, omission)).ok()
     }
 
     async fn deliver(&mut self, mut jobs: Vec<Job>, moment: Timestamp) {
         // The backups come first, because they only take their copies, and need no sync.
-        jobs.sort_by_key(|job| matches!(job.subject, Subject::Volume(_)));
+        jobs.sort_by_key(|job| !job.is_backup());
         for job in jobs {
             let subject = job.subject.clone();
-            let saved = self.request.saved.clone();
             let pause = self.report.pause.unwrap_or_default();
-            if let Err(error) = on_thread(move || job.deliver(saved, moment, pause)).await {
-                tracing::warn!(?subject, error = chain(&error), "failed to keep a saved copy");
-                self.report.results.insert(subject, Err(error.into()));
+            match on_thread(move || job.deliver(moment, pause)).await {
+                Ok(entry) => {
+                    if let Some(Ok(saved)) = self.report.results.get_mut(&subject) {
+                        saved.entry = entry;
+                    }
+                }
+                Err(error) => self.omit(subject, error.into()),
             }
         }
     }
-}
-
-/// Whether a container mounts a volume of these jobs.
-fn is_needed(container: &Container, jobs: &VecDeque<Job>, exports: &[Export]) -> bool {
-    let Ok(task) = container.id().parse() else { return !jobs.is_empty() };
-    let mut mounted = exports.iter().filter(|export| export.is_mounted_by(task));
-    mounted.any(|export| jobs.iter().any(|job| job.volumes.contains(export.name())))
 }

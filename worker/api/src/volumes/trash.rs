@@ -17,10 +17,15 @@ const END_POLL: Duration = Duration::from_millis(50);
 impl Volumes {
     /// The entries of the trash, and the volumes that they could replace.
     pub async fn list_trash(&self, deployer: Option<Confinement>) -> Result<TrashListing, Error> {
-        self.until_saved().await;
         self.note_stopped_containers().await?;
         let store = self.store.clone();
         Ok(blocking(move || store.list_trash(deployer.as_ref())).await)
+    }
+
+    /// Like [`Self::list_trash`], without the sizes.
+    pub async fn list_unmeasured_trash(&self, deployer: Option<Confinement>) -> TrashListing {
+        let store = self.store.clone();
+        blocking(move || store.list_unmeasured_trash(deployer.as_ref())).await
     }
 
     /// The bytes of each entry of the trash.

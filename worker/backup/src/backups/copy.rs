@@ -115,23 +115,34 @@ impl Copies {
         Ok(Prepared { copies: self, order, directories, source, saved })
     }
 
-    /// Finds the size of each path of an order, or the reason to leave it out.
+    /// Finds the size of each path of an order, or the reason to leave it out. Adds the volumes that
+    /// wait because they are large.
     pub(super) async fn survey(&self, order: &BackupOrder) -> Result<Vec<SavedPath>, Error> {
         let store = self.containers.executor.volumes().clone();
         let repository = order.repository.clone();
         let paths = order.paths.clone();
+        let unnamed = order.unnamed.clone();
+        let volumes = &order.volumes & &unnamed;
+        let volume_store = store.clone();
+        // The reservation of a volume that cannot be measured reports the error.
+        let measure = move |name: String| {
+            let bytes = volume_store.measure(&name).ok()??.bytes;
+            Some(SavedPath::unnamed(name, bytes)).filter(SavedPath::is_waiting).map(Ok)
+        };
         let examine = move |path: String| {
             let (bytes, refusal) = match store.measure_path(&path) {
                 Ok(_) if has_repository(&path, &repository) => {
                     (0, Some("it has the repository of the backups".to_owned()))
                 }
+                Ok(bytes) if unnamed.contains(&path) => return Ok(SavedPath::unnamed(path, bytes)),
                 Ok(bytes) => (bytes, None),
                 Err(volume::Error::RefusedPath { reason, .. }) => (0, Some(reason)),
                 Err(error) => return Err(Error::from(error)),
             };
             Ok(SavedPath { path, bytes, refusal })
         };
-        on_thread(move || paths.into_iter().map(examine).collect()).await
+        let all = paths.into_iter().map(examine).chain(volumes.into_iter().filter_map(measure));
+        on_thread(move || all.collect()).await
     }
 
     /// Waits until no move, export or restore uses the volumes. Fails if the order ends meanwhile,

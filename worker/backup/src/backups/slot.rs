@@ -9,17 +9,17 @@ use types::Timestamp;
 use types::backup::{
     BackupOrder, BackupResult, BackupSettings, Release, SavedPath, SlotResult, Snapshot,
 };
+use worker_api::volumes::command::{self, CommandError};
 use worker_api::volumes::schedules::Upload;
 
 use super::copy::Saved;
 use super::{Backups, Key, RETRY_PAUSE, changed};
+use crate::Error;
 use crate::care::{Job, Next, Occasion};
 use crate::restic::{self, Listing};
-use crate::{CommandError, Error};
 
 /// The longest sleep, because the schedule follows the wall clock, which can jump.
 const SLEEP_MAX: Duration = Duration::from_mins(1);
-const COMMAND_TIMEOUT: Duration = Duration::from_mins(30);
 /// The time in which the managers must confirm a result, or else nothing is removed.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -122,14 +122,25 @@ impl<'a> Slot<'a> {
         self.order.paths.iter().any(|path| known.iter().all(|found| found.path != *path))
     }
 
+    fn has_new_volume(&self) -> bool {
+        let mut unsaved = self.order.volumes.difference(&self.result.volumes);
+        unsaved.any(|name| self.result.paths.iter().all(|waiting| waiting.path != *name))
+    }
+
+    /// Whether the owner of waiting data has named it, or has left it out.
+    fn has_choice(&self) -> bool {
+        let mut waiting = self.result.paths.iter().filter(|found| found.is_waiting());
+        waiting.any(|found| !self.order.unnamed.contains(&found.path))
+    }
+
     fn time_until_backup(&self) -> Duration {
         let Self { order, result, .. } = self;
         match self.retry {
             _ if self.is_requested() || self.next == Next::Save => Duration::ZERO,
+            _ if self.has_choice() => Duration::ZERO,
             Some(retry) if retry.settings != order.settings => Duration::ZERO,
             Some(retry) => retry.at.saturating_duration_since(Instant::now()),
-            None if !order.volumes.is_subset(&result.volumes) => Duration::ZERO,
-            None if self.has_new_path() => Duration::ZERO,
+            None if self.has_new_volume() || self.has_new_path() => Duration::ZERO,
             None if order.task.is_none() && result.is_final && result.error.is_empty() => {
                 Duration::MAX
             }
@@ -172,6 +183,7 @@ impl<'a> Slot<'a> {
         if upload.is_none() {
             self.next = Next::Wait;
             self.commanded_at = None;
+            self.result.paths.retain(|found| !found.is_waiting());
             match self.node.copies.survey(&self.order).await {
                 Ok(paths) => self.announce(paths),
                 Err(error) => {
@@ -331,7 +343,10 @@ impl<'a> Slot<'a> {
     ) -> Result<(BackupOrder, Vec<SavedPath>), Error> {
         let mut saved = vec![];
         let mut reasons = vec![];
-        for found in self.result.paths.iter().filter(|found| order.paths.contains(&found.path)) {
+        for found in &self.result.paths {
+            if !order.paths.contains(&found.path) && !order.volumes.remove(&found.path) {
+                continue;
+            }
             match &found.refusal {
                 Some(reason) => reasons.push(format!("{}: {reason}", found.path)),
                 None => saved.push(found.clone()),
@@ -353,15 +368,7 @@ impl<'a> Slot<'a> {
     async fn run_command(&self) -> Result<(), CommandError> {
         let BackupOrder { task, command, .. } = &self.order;
         let Some(task) = task.filter(|_| !command.trim().is_empty()) else { return Ok(()) };
-        let attached = self.node.parts.containers.executor.runtime().attach(task.as_str()).await?;
-        let container = attached.ok_or(CommandError::TaskEnded)?;
-        let shell = ["/bin/sh", "-c", command].map(str::to_owned);
-        let ended = container.exec(&shell, COMMAND_TIMEOUT).await?;
-        match ended.code {
-            _ if ended.timed_out => Err(CommandError::Timeout(COMMAND_TIMEOUT)),
-            0 => Ok(()),
-            code => Err(CommandError::Exit { code, output: ended.output.trim().to_owned() }),
-        }
+        command::run(&self.node.parts.containers, task, command).await
     }
 }
 

@@ -42,6 +42,33 @@ impl Directory {
         Ok(path)
     }
 
+    fn mark(&self, id: u64) -> PathBuf {
+        self.root.join(format!(".return-{id:016x}.json"))
+    }
+
+    /// Durably marks the duplicates of a return as complete. `linked` names those of hard links.
+    pub(crate) fn set_mark(&self, id: u64, linked: &[String]) -> Result<(), FileError> {
+        save_json(&self.mark(id), &linked)
+    }
+
+    pub(crate) fn has_mark(&self, id: u64) -> bool {
+        self.mark(id).exists()
+    }
+
+    /// The list of [`Self::set_mark`]; `None` if the move is no return from the trash.
+    pub(crate) fn read_mark(&self, id: u64) -> Result<Option<Vec<String>>, FileError> {
+        let path = self.mark(id);
+        let read = || match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            json => Ok(Some(serde_json::from_slice(&json?)?)),
+        };
+        read().map_err(failed_to("read", &path))
+    }
+
+    pub(crate) fn remove_mark(&self, id: u64) -> Result<(), FileError> {
+        files::remove(&self.mark(id)).map_err(failed_to("remove", &self.mark(id)))
+    }
+
     /// Whether copying an image's files to a volume was interrupted, and the next container would
     /// discard them. It would not if a program may have written to the volume ([`USED`]).
     pub(crate) fn has_partial_copy(&self, name: &str) -> bool {

@@ -23,6 +23,8 @@ pub struct RemovedVolumes {
 pub(crate) enum Intent {
     /// The user has named the volume or its stack.
     GiveUp,
+    /// The same, and the data may be deleted if the trash has no room.
+    Force,
     /// The user has only asked to remove what is unused.
     Prune,
 }
@@ -30,7 +32,7 @@ pub(crate) enum Intent {
 impl RemovedVolumes {
     pub(crate) fn add(&mut self, name: &str, intent: Intent) {
         self.retain(|other| other != name);
-        let given_up = (intent == Intent::GiveUp).then_some(&mut self.given_up);
+        let given_up = (intent != Intent::Prune).then_some(&mut self.given_up);
         for names in given_up.into_iter().chain([&mut self.all]) {
             names.push_back(name.to_owned());
             if names.len() > NAMES_MAX {

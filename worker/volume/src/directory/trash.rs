@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use archive::mirror::Base;
 use files::{FileError, failed_to};
-use types::volume_trash::TrashEntry;
 
 use super::{DATA, Directory, FENCE, KEPT, METADATA, REPLACED, default_volume, save_json};
 use crate::trash::Record;
@@ -15,8 +15,8 @@ use crate::{Error, Volume};
 
 /// The [`Record`] of an entry. It has no meaning in the directory of a volume.
 const RECORD: &str = "entry.json";
-/// In the directory of a volume: the entry from which it was restored, until a container mounts it.
-const RESTORED: &str = "restored.json";
+/// The stamps of the files of a saved copy, by which the next one shares them.
+const STAMPS: &str = "stamps";
 const CLOCK: &str = "clock.json";
 
 impl Directory {
@@ -137,22 +137,14 @@ impl Directory {
     }
 
     /// Prepares the directory of an entry for becoming a volume again.
-    pub(crate) fn begin_restore(&self, dir: &str, entry: &TrashEntry) -> Result<(), FileError> {
+    pub(crate) fn begin_restore(&self, dir: &str) -> Result<(), FileError> {
         let path = self.entry_dir(dir);
         // A user can have removed the volume of a move that the managers have forgotten.
-        files::remove(&path.join(FENCE)).map_err(failed_to("unlock", &path))?;
-        save_json(&path.join(RESTORED), entry)
+        files::remove(&path.join(FENCE)).map_err(failed_to("unlock", &path))
     }
 
-    pub(super) fn read_restored(&self, name: &str) -> Option<Box<TrashEntry>> {
-        let entry: TrashEntry = read_json(&self.root.join(name).join(RESTORED))?;
-        (entry.volume == name).then(|| Box::new(entry))
-    }
-
-    pub(crate) fn forget_restored(&self, name: &str) -> Result<(), FileError> {
-        let dir = self.root.join(name);
-        let removed = files::remove(&dir.join(RESTORED)).and_then(|()| files::sync_dir(&dir));
-        removed.map_err(failed_to("write", &dir))
+    pub(crate) fn open_base(&self, dir: &str) -> io::Result<Base> {
+        Base::open(&self.entry_data(dir), &std::fs::read(self.entry_dir(dir).join(STAMPS))?)
     }
 
     pub(crate) fn read_clock(&self) -> Duration {
@@ -162,6 +154,11 @@ impl Directory {
     pub(crate) fn save_clock(&self, time: Duration) -> Result<(), FileError> {
         save_json(&self.root.join(KEPT).join(CLOCK), &time)
     }
+}
+
+/// The sync of the copy in `staging` makes them durable.
+pub(crate) fn write_stamps(staging: &Path, stamps: &[u8]) -> Result<(), FileError> {
+    std::fs::write(staging.join(STAMPS), stamps).map_err(failed_to("write", staging))
 }
 
 fn describe_entry(dir: &Path, volume: &Volume, record: &Record) -> Result<(), FileError> {

@@ -34,7 +34,7 @@ const FINGERPRINT_BYTES: usize = 32;
 #[derive(Debug)]
 pub struct Incoming {
     store: VolumeStore,
-    id: u64,
+    pub(super) id: u64,
     reservations: Vec<Reservation>,
 }
 
@@ -164,13 +164,17 @@ impl Incoming {
         labels: Labels,
         imported_at: Option<u64>,
     ) -> Result<PathBuf, Error> {
-        let shared = &self.store.shared;
         let new = NewVolume { name: name.to_owned(), labels, ..NewVolume::default() };
         new.check()?;
-        let fence = Fence { id: self.id, is_incoming: true };
         // The owners are unknown until the leader lists them.
         let owners = OwnerRecord::default();
-        let volume = Volume { fence: Some(fence), imported_at, owners, ..Volume::new(new) };
+        self.create_fenced(Volume { imported_at, owners, ..Volume::new(new) })
+    }
+
+    pub(super) fn create_fenced(&self, unfenced: Volume) -> Result<PathBuf, Error> {
+        let shared = &self.store.shared;
+        let volume = Volume { fence: Some(Fence { id: self.id, is_incoming: true }), ..unfenced };
+        let name = &volume.name.clone();
         let _writing = shared.begin_write();
         // A `volume create` that began before the reservation can have finished since.
         if shared.lock().volumes.contains_key(name) {

@@ -60,6 +60,24 @@ impl StagedPaths {
         self.0.iter().map(|staged| (staged.saved.path.as_str(), staged.dir.join(NEW)))
     }
 
+    /// Lets `copy` fill the first of two empty directories, which then becomes a path. Blocks.
+    pub(crate) fn fill(
+        &self,
+        path: &str,
+        is_file: bool,
+        copy: impl FnOnce((PathBuf, PathBuf)) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let Some(Staged { dir, .. }) = self.0.iter().find(|staged| staged.saved.path == path)
+        else {
+            return Err(Error::Unknown(path.to_owned()));
+        };
+        let [copied, replaced] = ["copied", "replaced"].map(|name| dir.join(name));
+        fs::create_dir(&copied).and(fs::create_dir(&replaced)).map_err(failed_to("create", dir))?;
+        copy((copied.clone(), replaced))?;
+        let new = if is_file { copied.join(archive::mirror::FILE_NAME) } else { copied };
+        Ok(fs::rename(&new, restored_in(dir, path)).map_err(failed_to("rename", &new))?)
+    }
+
     /// Fails unless each file system has room for its paths. Blocks.
     pub fn check_space(&self) -> Result<(), Error> {
         let mut by_device = BTreeMap::new();
@@ -183,6 +201,8 @@ impl VolumeStore {
                 PathOutcome::Replace => {
                     let _reservation = self.reserve_unused(path)?;
                     switch.replace().map_err(failed)?;
+                    // The path is another directory now, and may well be empty.
+                    self.shared.written_paths.lock().forget(path);
                 }
                 PathOutcome::Copy => switch.keep_copy().map_err(failed)?,
                 PathOutcome::Discard => {}

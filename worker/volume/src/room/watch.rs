@@ -6,6 +6,7 @@ use background::blocking;
 
 use super::poll;
 use crate::shadow::space::Space;
+use crate::trash::Worth;
 use crate::{Error, VolumeStore};
 
 /// The disk is checked again before a task with this speed could have reached the reserve.
@@ -45,19 +46,38 @@ impl VolumeStore {
     /// Deletes entries of the trash until this much can be written without taking the reserve.
     /// Blocks.
     pub fn free_trash_for(&self, wanted_bytes: u64) -> Result<(), Error> {
+        self.free_entries(Worth::RolledBack, |space| space.missing_bytes(wanted_bytes))
+    }
+
+    /// Deletes the entries whose loss costs little, as far as the reserve needs that. Returns
+    /// whether it is free. Blocks.
+    pub(crate) fn free_cheap_entries(&self) -> Result<bool, Error> {
+        if self.spare_bytes()? == 0 {
+            self.free_entries(Worth::ShortLived, |space| space.missing_bytes(0))?;
+            return Ok(self.spare_bytes()? > 0);
+        }
+        Ok(true)
+    }
+
+    /// Deletes entries of at most this worth, until no more bytes are missing. Blocks.
+    pub(crate) fn free_entries(
+        &self,
+        worth: Worth,
+        missing: impl Fn(Space) -> u64,
+    ) -> Result<(), Error> {
         let directory = &self.shared.directory;
         let _freeing = self.shared.room.freeing.lock();
-        let is_enough = |space: Space| space.missing_bytes(wanted_bytes) == 0;
+        let is_enough = |space: Space| missing(space) == 0;
         if self.shared.trash.is_empty() || is_enough(directory.space()?) {
             return Ok(());
         }
         // The files of an earlier removal may still be on the disk.
         directory.delete_discarded_now();
-        while !self.shared.trash.is_empty() && !is_enough(directory.space()?) {
+        while self.shared.trash.next_to_go(worth).is_some() && !is_enough(directory.space()?) {
             // Waiting for the space of each single entry would be too slow for a busy writer.
-            let mut missing_bytes = directory.space()?.missing_bytes(wanted_bytes);
+            let mut missing_bytes = missing(directory.space()?);
             while missing_bytes > 0
-                && let Some(size_bytes) = self.discard_next_entry()?
+                && let Some(size_bytes) = self.discard_next_entry(worth)?
             {
                 missing_bytes = missing_bytes.saturating_sub(size_bytes);
             }

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::Mirror;
 use super::space::{Space, Usage};
 use crate::room::poll;
+use crate::trash::Worth;
 use crate::{Error, VolumeStore};
 
 /// The time in which a backup must return a recalled shadow.
@@ -219,11 +220,12 @@ impl VolumeStore {
         Ok(self.shared.directory.space()?.spare_bytes())
     }
 
-    /// Removes entries of the trash, and then shadows, until the containers have their reserve.
-    /// Returns the space beyond it. Blocks.
+    /// Gives the containers their reserve, at the lowest cost. Returns the space beyond it. Blocks.
     pub fn keep_reserve(&self) -> Result<u64, Error> {
-        self.free_trash_for(0)?;
-        Ok(self.give_way(|space| space.spare_bytes() > 0)?.spare_bytes())
+        self.free_cheap_entries()?;
+        self.give_way(|space| space.spare_bytes() > 0)?;
+        self.free_entries(Worth::RolledBack, |space| space.with_half_reserve().missing_bytes(0))?;
+        self.spare_bytes()
     }
 
     /// Removes shadows for the node's collector, until it has enough space. Blocks.

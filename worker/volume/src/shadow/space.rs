@@ -40,12 +40,25 @@ impl Space {
         needed_bytes.saturating_sub(self.free_bytes).max(self.missing_inodes() * SMALL_FILE_BYTES)
     }
 
+    /// The space as it counts against valuable entries of the trash, which may keep half the reserve.
+    pub(crate) fn with_half_reserve(self) -> Self {
+        Self {
+            free_bytes: self.free_bytes + self.reserve_bytes() / 2,
+            free_inodes: self.free_inodes.saturating_add(self.reserve_inodes() / 2),
+            ..self
+        }
+    }
+
+    fn reserve_inodes(self) -> u64 {
+        (self.inodes / 10).min(RESERVE_INODES_MAX)
+    }
+
     fn reserve_bytes(self) -> u64 {
         (self.bytes / 10).min(RESERVE_BYTES_MAX)
     }
 
     fn missing_inodes(self) -> u64 {
-        (self.inodes / 10).min(RESERVE_INODES_MAX).saturating_sub(self.free_inodes)
+        self.reserve_inodes().saturating_sub(self.free_inodes)
     }
 }
 

@@ -159,7 +159,16 @@ impl VolumeStore {
     /// # Errors
     /// If there is none with this name, a task uses it, or it cannot be removed.
     pub async fn remove(&self, name: &str) -> Result<Removed, Error> {
-        let removed = self.remove_unless(name, |_volume| false, Intent::GiveUp).await?;
+        self.remove_named(name, Intent::GiveUp).await
+    }
+
+    /// Like [`Self::remove`], but deletes the data if the trash has no room for it.
+    pub async fn force_removal(&self, name: &str) -> Result<Removed, Error> {
+        self.remove_named(name, Intent::Force).await
+    }
+
+    async fn remove_named(&self, name: &str, intent: Intent) -> Result<Removed, Error> {
+        let removed = self.remove_unless(name, |_volume| false, intent).await?;
         // Until the managers know, they would send the next task here instead of to another copy,
         // and refuse a new service that leaves the volume behind.
         let deadline = tokio::time::Instant::now() + REPORT_WAIT_MAX;

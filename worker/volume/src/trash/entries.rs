@@ -4,16 +4,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use types::Timestamp;
 use types::deployer::Confinement;
 use types::node::NODE_VOLUMES_MAX;
 use types::stack::STACK_LABEL;
 use types::volume::ANONYMOUS_LABEL;
 use types::volume_trash::{
-    Disposal, PresentVolume, SavedCopy, TRASH_RETENTION, TrashEntry, TrashListing, TrashReason,
+    Disposal, PresentVolume, TRASH_RETENTION, TrashEntry, TrashListing, TrashReason,
 };
+use types::{Event, EventKind, Timestamp};
 
-use super::{Kept, Record, is_short_lived, may_access, policy};
+use super::{Kept, Record, Worth, is_short_lived, may_access, policy};
 use crate::directory::removed::Intent;
 use crate::shadow::space::Usage;
 use crate::store::Activity;
@@ -26,15 +26,23 @@ impl VolumeStore {
     /// The entries, and the volumes that they could replace. A deployer only gets those of its
     /// stacks. Blocks while it measures new entries.
     pub fn list_trash(&self, deployer: Option<&Confinement>) -> TrashListing {
+        let mut listing = self.list_unmeasured_trash(deployer);
+        listing.entries.retain_mut(|entry| {
+            self.entry_size(&entry.id).map(|size_bytes| entry.size_bytes = size_bytes).is_some()
+        });
+        listing
+    }
+
+    /// Like [`Self::list_trash`], without the sizes.
+    pub fn list_unmeasured_trash(&self, deployer: Option<&Confinement>) -> TrashListing {
         let trash = &self.shared.trash;
         let mut records = trash.records();
         records.retain(|record| may_access(deployer, record.entry.stack.as_ref()));
-        let complete = |record: Record| {
-            let size_bytes = self.entry_size(&record.entry.id)?;
-            let age = trash.now().saturating_sub(record.entered);
-            Some(TrashEntry { age, size_bytes, ..record.entry })
+        let with_age = |record: Record| TrashEntry {
+            age: trash.now().saturating_sub(record.entered),
+            ..record.entry
         };
-        let entries = records.into_iter().filter_map(complete).collect();
+        let entries = records.into_iter().map(with_age).collect();
         let state = self.shared.lock();
         let is_listed = |volume: &&Volume| {
             volume.task.is_none()
@@ -44,12 +52,11 @@ impl VolumeStore {
         let describe = |volume: &Volume| PresentVolume {
             name: volume.name.clone(),
             stack: volume.labels.get(STACK_LABEL).cloned(),
-            created_at: Timestamp(volume.created_at),
             is_in_use: state.is_in_use(&volume.name),
             has_local_user: state
                 .users_of(&volume.name)
                 .any(|user| user.is_local && user.activity != Activity::Idle),
-            restored: volume.restored.as_deref().cloned(),
+            is_owned: !volume.ownership().owners().is_empty(),
         };
         let volumes = state.volumes.values().filter(is_listed).map(describe).collect();
         TrashListing { entries, volumes }
@@ -74,7 +81,7 @@ impl VolumeStore {
     }
 
     /// `None` if the entry has gone. Blocks.
-    fn entry_size(&self, id: &str) -> Option<u64> {
+    pub(super) fn entry_size(&self, id: &str) -> Option<u64> {
         let entries = &self.shared.trash.entries;
         let data = {
             let entries = entries.lock();
@@ -128,18 +135,39 @@ impl VolumeStore {
         };
         self.shared.directory.discard_entry(&entries[position].dir)?;
         let volume = entries.remove(position).record.entry.volume;
+        // The other copies of the volume now have a larger part of the files that they shared.
+        for kept in entries.iter_mut().filter(|kept| kept.record.is_copy_of(&volume)) {
+            kept.size_bytes = None;
+        }
         self.shared.notify();
         tracing::info!(id, volume, cause, "deleted an entry of the trash");
         Ok(true)
     }
 
-    /// Discards the entry that gives way first, and returns its size. `None` if there is none.
-    pub(crate) fn discard_next_entry(&self) -> Result<Option<u64>, Error> {
-        let records = self.shared.trash.records();
-        let Some(record) = policy::first_to_go(&records) else { return Ok(None) };
+    /// Discards an entry before its time, and reports that as an event.
+    pub(super) fn discard_early(&self, record: &Record, cause: &str) -> Result<(), Error> {
+        let TrashEntry { id, volume, .. } = &record.entry;
+        if self.discard_entry(id, cause)? {
+            let event = Event::local(Timestamp::now(), EventKind::Volume, "trash_deleted", volume);
+            self.events.report(event.with("entry", id).with("cause", cause));
+        }
+        Ok(())
+    }
+
+    /// Discards the entry that gives way first, and returns its size. `None` if each has more worth.
+    pub(crate) fn discard_next_entry(&self, worth: Worth) -> Result<Option<u64>, Error> {
+        let Some(record) = self.shared.trash.next_to_go(worth) else { return Ok(None) };
         let size_bytes = self.entry_size(&record.entry.id).unwrap_or_default();
-        self.discard_entry(&record.entry.id, "its space is needed")?;
+        self.discard_early(&record, "its space is needed")?;
         Ok(Some(size_bytes))
+    }
+
+    /// The space of the entries that have at most this worth. Blocks.
+    pub(crate) fn yielding_bytes(&self, worth: Worth) -> u64 {
+        let records = self.shared.trash.records();
+        let mut yielding = policy::ranked(&records);
+        yielding.retain(|(own, _)| *own <= worth);
+        yielding.iter().filter_map(|(_, record)| self.entry_size(&record.entry.id)).sum()
     }
 
     /// Deletes the entries whose time is over, and saves the clock now and then. Blocks.
@@ -187,10 +215,11 @@ impl VolumeStore {
         record.entry.task = task;
         record.is_pruned = intent == Intent::Prune && !volume.labels.contains_key(ANONYMOUS_LABEL);
         let id = record.entry.id.clone();
+        // Entries of less worth give way to it.
+        let missing_bytes = directory.space()?.with_half_reserve().missing_bytes(0);
+        let is_full = missing_bytes > 0 && self.yielding_bytes(Worth::OnlyCopy) < missing_bytes;
         let mut entries = self.shared.trash.entries.lock();
-        // While there are other entries, the policy decides which of them give way.
-        let is_full = directory.space().is_ok_and(|space| space.spare_bytes() == 0);
-        if !is_full || !entries.is_empty() {
+        if !is_full {
             match directory.move_to_trash(volume, &record).map_err(Error::from) {
                 Ok(()) => {
                     entries.push(Kept { dir: id.clone(), record, size_bytes: None });
@@ -202,51 +231,27 @@ impl VolumeStore {
                 Err(_) => {}
             }
         }
+        if intent == Intent::GiveUp && volume.task.is_none() {
+            return Err(Error::NoRoomInTrash(volume.name.clone()));
+        }
         tracing::warn!(volume = volume.name, "the disk has no room for a volume in the trash");
         Ok(Disposal::NoRoom)
     }
 
-    /// Turns the finished copy of a volume in `staging/data` into an entry. `moment` is the time of
-    /// its data. After an error, `staging` still exists. Blocks.
-    pub(crate) fn commit_copy(
-        &self,
-        volume: &Volume,
-        staging: &Path,
-        saved: SavedCopy,
-        moment: Timestamp,
-    ) -> Result<TrashEntry, Error> {
-        let mut record = self.shared.trash.new_record(volume, TrashReason::Saved);
-        record.entry.saved = Some(saved);
-        record.entry.created_at = moment;
-        // The sync can take long, so the lock is only taken afterward. Nothing else knows the ID.
-        self.shared.directory.move_copy_to_trash(staging, volume, &record)?;
-        let entry = record.entry.clone();
+    /// Moves the volume that a return replaces into the trash, however full the disk is. The caller
+    /// must exclude other writers.
+    pub(crate) fn keep_rolled_back(&self, volume: &Volume) -> Result<(), Error> {
+        let directory = &self.shared.directory;
+        if !directory.has_files(volume) {
+            return Ok(directory.remove(volume)?);
+        }
+        let record = self.shared.trash.new_record(volume, TrashReason::ReplacedByRollback);
         let mut entries = self.shared.trash.entries.lock();
-        entries.push(Kept { dir: entry.id.clone(), record, size_bytes: None });
-        entries.sort_by_key(|kept| kept.record.entered);
+        directory.move_to_trash(volume, &record)?;
+        entries.push(Kept { dir: record.entry.id.clone(), record, size_bytes: None });
         drop(entries);
         self.finish_entry();
-        self.shared.directory.delete_discarded();
-        Ok(entry)
-    }
-
-    /// The most that [`Self::remove_older_copy`] can free. Blocks.
-    pub(crate) fn older_copies_bytes(&self, volume: &str) -> u64 {
-        let records = self.shared.trash.records();
-        let displaceable = policy::displaceable_copies(&records, volume, 1);
-        displaceable.iter().filter_map(|record| self.entry_size(&record.entry.id)).sum()
-    }
-
-    /// Deletes the oldest saved copy of a volume that a further one may displace, and waits for its
-    /// space. Returns whether there was one. Blocks.
-    pub(crate) fn remove_older_copy(&self, volume: &str) -> Result<bool, Error> {
-        let records = self.shared.trash.records();
-        let displaceable = policy::displaceable_copies(&records, volume, 1);
-        let Some(record) = displaceable.first() else { return Ok(false) };
-        let free_bytes = self.shared.directory.space()?.free_bytes;
-        self.discard_entry(&record.entry.id, "a newer copy needs its space")?;
-        self.complete_removals(|space| space.free_bytes > free_bytes)?;
-        Ok(true)
+        Ok(())
     }
 
     /// Makes a new entry durable, and applies the limits. Errors are only logged, because the
@@ -255,7 +260,7 @@ impl VolumeStore {
         let apply_limits = || -> Result<(), Error> {
             self.shared.directory.sync_trash()?;
             while let Some(record) = policy::excess(&self.shared.trash.records()) {
-                self.discard_entry(&record.entry.id, "the trash has reached a limit")?;
+                self.discard_early(record, "the trash has reached a limit")?;
                 self.shared.directory.delete_discarded();
             }
             Ok(())

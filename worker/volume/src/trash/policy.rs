@@ -2,68 +2,73 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::volume_trash::{SavedCopy, TrashReason};
+use types::volume_trash::TrashReason;
 
 use super::Record;
 
 /// The entries of each deployer's stack count separately, so that they displace no others.
 const ENTRIES_MAX: usize = 500;
-/// The number of saved copies of a volume that stay, in addition to those of first attempts.
-const COPIES_MAX: usize = 3;
 
-/// The entry that gives way first. The writes that a rollback has replaced exist nowhere else, and
-/// their user did not want to lose them.
-pub(super) fn first_to_go<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<&'a Record> {
-    records.into_iter().min_by_key(|record| {
-        let is_rolled_back = record.entry.reason == TrashReason::ReplacedByRollback;
-        (is_rolled_back, is_rolled_back || !record.is_short_lived, record.entered)
-    })
+/// The cost of losing an entry, the lowest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Worth {
+    /// A later copy of the same volume exists.
+    OlderCopy,
+    /// The volume was probably from a test, a one-off command or a crash loop.
+    ShortLived,
+    /// The way back from the latest release, or from its first attempt.
+    LatestCopy,
+    /// The data of a removed or replaced volume exists nowhere else.
+    OnlyCopy,
+    /// The same, and its user did not want to lose these writes.
+    RolledBack,
 }
 
-/// An entry that exceeds a limit.
+/// The entries in the order in which they give way.
+pub(super) fn ranked(records: &[Record]) -> Vec<(Worth, &Record)> {
+    let mut with_copy = BTreeSet::new();
+    let mut with_first_attempt = BTreeSet::new();
+    let mut ranked = vec![];
+    for record in records.iter().rev() {
+        let volume = &record.entry.volume;
+        let worth = match &record.entry.saved {
+            Some(saved) => {
+                let is_latest = with_copy.insert(volume);
+                let is_first_attempt = !saved.is_retry && with_first_attempt.insert(volume);
+                if is_latest || is_first_attempt { Worth::LatestCopy } else { Worth::OlderCopy }
+            }
+            None if record.entry.reason == TrashReason::ReplacedByRollback => Worth::RolledBack,
+            None if record.is_short_lived && record.is_unwanted() => Worth::ShortLived,
+            None => Worth::OnlyCopy,
+        };
+        ranked.push((worth, record));
+    }
+    ranked.sort_by_key(|(worth, record)| {
+        // The copy of a retry can have damaged data.
+        let is_intact = record.entry.saved.as_ref().is_none_or(|saved| !saved.is_retry);
+        (*worth, is_intact, *worth == Worth::RolledBack || !record.is_short_lived, record.entered)
+    });
+    ranked
+}
+
+/// An entry that exceeds the limit of their number.
 pub(super) fn excess(records: &[Record]) -> Option<&Record> {
-    let saved = records.iter().filter(|record| record.entry.saved.is_some());
-    let volumes: BTreeSet<&str> = saved.map(|record| record.entry.volume.as_str()).collect();
-    let mut copies =
-        volumes.into_iter().flat_map(|volume| displaceable_copies(records, volume, COPIES_MAX));
-    copies.next().or_else(|| {
-        let mut groups = BTreeMap::<_, Vec<&Record>>::new();
-        for record in records {
-            let stack = record.entry.stack.as_ref().filter(|_| record.is_confined);
-            groups.entry(stack).or_default().push(record);
-        }
-        let mut group = groups.into_values().find(|group| group.len() > ENTRIES_MAX)?;
-        // The command that has made the newest entry tells its user how to restore it.
-        group.pop();
-        first_to_go(group)
-    })
-}
-
-/// The saved copies of a volume, without the `spared_count` newest ones, and without those from
-/// before the latest first attempts. A rollback can have left damaged data, so the first attempt
-/// after it does not displace the one before it.
-pub(super) fn displaceable_copies<'a>(
-    records: &'a [Record],
-    volume: &str,
-    spared_count: usize,
-) -> Vec<&'a Record> {
-    let is_copy = |record: &&Record| record.entry.volume == volume && record.entry.saved.is_some();
-    let mut copies: Vec<&Record> = records.iter().filter(is_copy).collect();
-    let latest = |is_wanted: fn(&SavedCopy) -> bool| {
-        copies.iter().copied().rfind(|copy| copy.entry.saved.as_ref().is_some_and(is_wanted))
-    };
-    let first = latest(|saved| !saved.is_retry && !saved.is_rollback).or(copies.first().copied());
-    let after_rollback = latest(|saved| !saved.is_retry && saved.is_rollback);
-    copies.truncate(copies.len().saturating_sub(spared_count));
-    copies.retain(|copy| ![first, after_rollback].contains(&Some(*copy)));
-    copies
+    let group_of = |record: &Record| record.entry.stack.clone().filter(|_| record.is_confined);
+    let mut groups = BTreeMap::<_, Vec<&Record>>::new();
+    for record in records {
+        groups.entry(group_of(record)).or_default().push(record);
+    }
+    let (stack, group) = groups.into_iter().find(|(_, group)| group.len() > ENTRIES_MAX)?;
+    // The command that has made the newest entry tells its user how to restore it.
+    let mut candidates = ranked(records).into_iter().map(|(_, record)| record);
+    candidates.find(|record| group_of(record) == stack && Some(record) != group.last())
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use types::volume_trash::TrashEntry;
+    use types::volume_trash::{SavedCopy, TrashEntry};
 
     use super::*;
 
@@ -73,67 +78,30 @@ mod tests {
         Record { entry, entered: Duration::from_secs(number as u64), ..Record::default() }
     }
 
-    /// Adds a record as the store does.
-    fn add(records: &mut Vec<Record>, new: Record) {
-        records.push(new);
-        while let Some(extra) = excess(records).cloned() {
-            records.retain(|record| *record != extra);
-        }
-    }
-
-    fn ids<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
-        records.into_iter().map(|record| record.entry.id.as_str()).collect()
-    }
-
     #[test]
-    fn short_lived_volumes_go_first_and_rolled_back_writes_last() {
-        use TrashReason::{Removed, ReplacedByRollback, Saved};
-        let kinds = [
-            (ReplacedByRollback, false),
-            (Saved, false),
-            (Removed, true),
-            (ReplacedByRollback, true),
-            (Removed, false),
-            (Removed, true),
-        ];
-        let mut records = vec![];
-        for (number, (reason, is_short_lived)) in kinds.into_iter().enumerate() {
-            let mut new = Record { is_short_lived, ..record(number, "db") };
-            new.entry.reason = reason;
-            records.push(new);
-        }
-        let mut gone = vec![];
-        while let Some(first) = first_to_go(&records).cloned() {
-            records.retain(|record| *record != first);
-            gone.push(first);
-        }
-        assert_eq!(ids(&gone), "251403");
-    }
-
-    #[test]
-    fn retries_never_displace_the_copy_from_before_the_first_attempt() {
-        // Each letter is a deployment: a first attempt, a retry, or an attempt after a rollback.
-        for (attempts, kept, displaceable) in [
-            ("fffff", "234", "23"),
-            ("ffrrrrr", "1456", "45"),
-            ("frbrrrr", "02456", "45"),
-            ("fbrbrbr", "0456", "4"),
-            ("rrrrr", "0234", "23"),
-            ("frrrrf", "345", "34"),
-            ("fr", "01", ""),
-        ] {
-            let mut records = vec![];
-            for (number, letter) in attempts.chars().enumerate() {
-                let is_retry = letter == 'r';
-                let is_rollback = letter == 'b';
-                let mut copy = record(number, "db");
-                copy.entry.saved =
-                    Some(SavedCopy { is_retry, is_rollback, ..SavedCopy::default() });
-                add(&mut records, copy);
-            }
-            assert_eq!(ids(&records), kept, "{attempts}");
-            assert_eq!(ids(displaceable_copies(&records, "db", 1)), displaceable, "{attempts}");
-            assert!(displaceable_copies(&records, "other", 1).is_empty());
+    fn cheapest_loss_comes_first() {
+        // The letters are copies before a first attempt and before a retry, a removed volume, a
+        // young one that was removed or pruned, and the data that a rollback has replaced.
+        for (kinds, expected) in
+            [("fff", "01 2"), ("dfff", "12 30"), ("ffrrr", "230 41"), ("bfdyp", "4 1320")]
+        {
+            let records = Vec::from_iter(kinds.chars().enumerate().map(|(number, kind)| {
+                let mut new = record(number, "db");
+                new.entry.saved = matches!(kind, 'f' | 'r')
+                    .then(|| SavedCopy { is_retry: kind == 'r', ..SavedCopy::default() });
+                new.is_short_lived = matches!(kind, 'y' | 'p');
+                new.is_pruned = kind == 'p';
+                if kind == 'b' {
+                    new.entry.reason = TrashReason::ReplacedByRollback;
+                }
+                new
+            }));
+            let ids = |is_cheap: bool| -> String {
+                let all = ranked(&records).into_iter();
+                let own = all.filter(|(worth, _)| (*worth < Worth::LatestCopy) == is_cheap);
+                own.map(|(_, record)| record.entry.id.as_str()).collect()
+            };
+            assert_eq!(format!("{} {}", ids(true), ids(false)), expected, "{kinds}");
         }
     }
 
@@ -145,9 +113,12 @@ mod tests {
             new.entry.stack = Some("pr".to_owned());
             // The newest entry stays, although it would give way first.
             new.is_short_lived = number == ENTRIES_MAX + 2;
-            add(&mut records, new);
+            records.push(new);
+            while let Some(extra) = excess(&records).cloned() {
+                records.retain(|record| *record != extra);
+            }
         }
         assert_eq!(records.len(), ENTRIES_MAX + 1);
-        assert_eq!(ids(&records[..2]), "03");
+        assert_eq!([&records[0].entry.id, &records[1].entry.id], ["0", "3"]);
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 use types::deployer::Confinement;
 use types::stack::STACK_LABEL;
@@ -10,6 +11,7 @@ use types::volume::ANONYMOUS_LABEL;
 use types::volume_owner::Ownership;
 use types::volume_trash::{Disposal, RestoreMode, Restored, TrashEntry, TrashReason};
 
+use super::copies::Duplicate;
 use super::{Kept, Record, may_access};
 use crate::{Error, IfNotEmpty, Import, Volume, VolumeStore};
 
@@ -18,8 +20,7 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
 const REPORT_POLL: Duration = Duration::from_millis(20);
 
 impl VolumeStore {
-    /// Turns an entry into a volume, under its own name or `new_name`. Repeating this succeeds
-    /// until a container mounts the volume. Blocks.
+    /// Turns an entry into a volume, under its own name or `new_name`. Blocks.
     ///
     /// # Errors
     /// If a container that may run uses the volume, or if it has files that may not be replaced.
@@ -33,14 +34,7 @@ impl VolumeStore {
         let is_wanted =
             |entry: &TrashEntry| entry.id == id && may_access(deployer, entry.stack.as_ref());
         let mut entries = self.shared.trash.records().into_iter().map(|record| record.entry);
-        let Some(entry) = entries.find(is_wanted) else {
-            let state = self.shared.lock();
-            let mut done = state.volumes.values().filter_map(|volume| volume.restored.as_deref());
-            let earlier = done
-                .find(|entry| is_wanted(entry) && new_name.is_none_or(|name| name == entry.volume))
-                .ok_or_else(|| Error::NoEntry(id.to_owned()))?;
-            return Ok(Restored { volume: earlier.volume.clone(), ..Restored::default() });
-        };
+        let entry = entries.find(is_wanted).ok_or_else(|| Error::NoEntry(id.to_owned()))?;
         let name = new_name.unwrap_or(&entry.volume);
         let confined_to = entry.stack.as_deref().filter(|_| deployer.is_some());
         if let Some(stack) = confined_to {
@@ -57,21 +51,44 @@ impl VolumeStore {
             }
             error => error,
         })?;
-        let _writing = self.shared.begin_write();
         if let Some(stack) = confined_to {
+            let _writing = self.shared.begin_write();
             check_confined(stack, &entry, name, self.shared.lock().volumes.get(name))?;
         }
-        let replaced = self.commit_entry(&import, &entry, mode)?;
+        let replaced = if entry.saved.is_some() {
+            let restored = self.restore_copy(&import, &entry);
+            self.shared.directory.end_import(name)?;
+            restored?
+        } else {
+            let _writing = self.shared.begin_write();
+            self.commit_entry(&import, &entry)?
+        };
         Ok(Restored { volume: name.to_owned(), replaced, is_unreported: false })
     }
 
+    /// Turns a duplicate of a saved copy into the volume.
+    fn restore_copy(&self, import: &Import, entry: &TrashEntry) -> Result<Disposal, Error> {
+        let directory = &self.shared.directory;
+        let name = import.name();
+        let source = self.open_entry(&entry.id)?;
+        let kind = self.duplicate_for(&source)?;
+        self.duplicate(&source, kind, directory.begin_import(name)?, &CancellationToken::new())?;
+        directory.sync_import(name)?;
+        let _writing = self.shared.begin_write();
+        let existing = import.replaceable_volume()?;
+        let former = Volume { name: name.to_owned(), ..source.volume };
+        let volume = restored_properties(import, entry, existing.as_ref(), former);
+        if kind == Duplicate::Linked {
+            self.discard_copies(&entry.volume, "a restore has taken its files")?;
+        }
+        let reason = TrashReason::ReplacedByRestore;
+        let replaced = self.commit_import(&volume, existing.as_ref(), reason)?;
+        import.publish(&volume, existing.as_ref())?;
+        Ok(replaced)
+    }
+
     /// The caller must exclude other writers.
-    fn commit_entry(
-        &self,
-        import: &Import,
-        entry: &TrashEntry,
-        mode: RestoreMode,
-    ) -> Result<Disposal, Error> {
+    fn commit_entry(&self, import: &Import, entry: &TrashEntry) -> Result<Disposal, Error> {
         let directory = &self.shared.directory;
         let name = import.name();
         let existing = import.replaceable_volume()?;
@@ -79,26 +96,14 @@ impl VolumeStore {
         let found = entries.iter().position(|kept| kept.record.entry.id == entry.id);
         let position = found.ok_or_else(|| Error::NoEntry(entry.id.clone()))?;
         let dir = entries[position].dir.clone();
-        let mut former = directory.read_entry_volume(&dir, name)?;
-        if name != entry.volume {
-            former.labels.remove(ANONYMOUS_LABEL);
-        }
-        // The data is as old as before, and a damaged file has lost that time.
-        let times = existing.iter().chain([&former]).map(|volume| volume.created_at);
-        let volume = Volume {
-            created_at: times.filter(|time| *time > 0).min().unwrap_or_else(|| Timestamp::now().0),
-            restored: (name == entry.volume).then(|| Box::new(entry.clone())),
-            ..import.new_properties(existing.as_ref(), former)
-        };
-        let reason = match mode {
-            RestoreMode::Rollback => TrashReason::ReplacedByRollback,
-            RestoreMode::Fail | RestoreMode::Replace => TrashReason::ReplacedByRestore,
-        };
+        let former = directory.read_entry_volume(&dir, name)?;
+        let volume = restored_properties(import, entry, existing.as_ref(), former);
+        let reason = TrashReason::ReplacedByRestore;
         let record = existing.as_ref().and_then(|old| self.record_of_replaced(old, reason));
         if existing.is_some() {
             directory.set_record(name, record.as_ref())?;
         }
-        directory.begin_restore(&dir, entry)?;
+        directory.begin_restore(&dir)?;
         directory.commit_volume(&directory.entry_dir(&dir), &volume, existing.is_some())?;
         entries.remove(position);
         let disposal = match record {
@@ -130,10 +135,10 @@ impl VolumeStore {
         &self,
         volume: &Volume,
         existing: Option<&Volume>,
+        reason: TrashReason,
     ) -> Result<Disposal, Error> {
         let directory = &self.shared.directory;
         let staging = directory.import_dir(&volume.name);
-        let reason = TrashReason::ReplacedByImport;
         let Some(record) = existing.and_then(|old| self.record_of_replaced(old, reason)) else {
             directory.commit_volume(&staging, volume, existing.is_some())?;
             return Ok(Disposal::NothingKept);
@@ -162,16 +167,21 @@ impl VolumeStore {
         }
         !is_awaited()
     }
+}
 
-    /// Notes that a container is about to use a restored volume. Blocks.
-    pub(crate) fn forget_restored(&self, name: &str) -> Result<(), Error> {
-        let _writing = self.shared.begin_write();
-        self.shared.directory.forget_restored(name)?;
-        if let Some(volume) = self.shared.lock().volumes.get_mut(name) {
-            volume.restored = None;
-        }
-        Ok(())
+fn restored_properties(
+    import: &Import,
+    entry: &TrashEntry,
+    existing: Option<&Volume>,
+    mut former: Volume,
+) -> Volume {
+    if import.name() != entry.volume {
+        former.labels.remove(ANONYMOUS_LABEL);
     }
+    // The data is as old as before, and a damaged file has lost that time.
+    let times = existing.into_iter().chain([&former]).map(|volume| volume.created_at);
+    let created_at = times.filter(|time| *time > 0).min().unwrap_or_else(|| Timestamp::now().0);
+    Volume { created_at, ..import.new_properties(existing, former) }
 }
 
 /// Keeps a deployer to the volumes and names of a stack. `shop_x_data` could belong to `shop_x`.

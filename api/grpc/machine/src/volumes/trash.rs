@@ -13,6 +13,9 @@ pub(super) async fn list_trash(
     request: tonic::Request<wire::ListTrashRequest>,
 ) -> Reply<wire::ListTrashResponse> {
     let deployer = request.extensions().get::<Confinement>().cloned();
+    if request.get_ref().without_sizes {
+        return Ok(api.list_unmeasured_trash(deployer).await.into());
+    }
     Ok(api.list_trash(deployer).await.map_err(status::of)?.into())
 }
 

@@ -25,6 +25,7 @@ const REMOVE: u64 = 3;
 const END: u64 = 4;
 const BEGIN: u64 = 5;
 const CLONE: u64 = 6;
+const LINK: u64 = 7;
 
 /// A keyed hash, by which blocks are compared.
 pub(super) type Tag = [u8; 16];
@@ -42,6 +43,8 @@ pub(super) enum Frame {
     Update(Entry),
     /// Creates or replaces a file with the clone that has this number. Never sent to another node.
     Clone(Entry, u64),
+    /// Creates a hard link to the file of the base with this path. Never sent to another node.
+    Link(Vec<u8>),
     /// Removes the entry with this path.
     Remove(Vec<u8>),
     End,
@@ -57,6 +60,7 @@ impl Frame {
                 put_entry(out, entry)?;
                 put_number(out, *number)
             }
+            Self::Link(path) => put_number(out, LINK).and_then(|()| put_bytes(out, path)),
             Self::Remove(path) => put_number(out, REMOVE).and_then(|()| put_bytes(out, path)),
             Self::End => put_number(out, END),
             Self::Begin(key) => put_number(out, BEGIN).and_then(|()| out.write_all(key)),
@@ -68,6 +72,7 @@ impl Frame {
             CREATE => Self::Create(get_entry(input)?),
             UPDATE => Self::Update(get_entry(input)?),
             CLONE => Self::Clone(get_entry(input)?, get_number(input)?),
+            LINK => Self::Link(get_bytes(input)?),
             REMOVE => Self::Remove(get_bytes(input)?),
             END => Self::End,
             BEGIN => Self::Begin(get_array(input)?),

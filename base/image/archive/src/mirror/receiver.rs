@@ -7,9 +7,9 @@ use std::path::Path;
 
 use oci::printable;
 
-use super::Clones;
 use super::frame::{BLOCK_BYTES, Frame, Part, get_part};
 use super::writer::{Queue, Step, Writer};
+use super::{Base, Clones};
 use crate::{Entry, Error, Kind, Tree, components};
 
 /// Receives the passes for one copy.
@@ -29,6 +29,7 @@ impl Receiver {
                 tree: tree()?,
                 what: what.to_owned(),
                 buffer: vec![0; BLOCK_BYTES],
+                base: None,
                 clones: None,
                 cloned_paths: vec![],
             },
@@ -40,6 +41,13 @@ impl Receiver {
     #[must_use]
     pub fn with_clones(mut self, clones: Option<Clones>) -> Self {
         self.creator.clones = clones;
+        self
+    }
+
+    /// Accepts the links of a sender with the same `base`.
+    #[must_use]
+    pub fn with_base(mut self, base: Option<Base>) -> Self {
+        self.creator.base = base;
         self
     }
 
@@ -82,6 +90,7 @@ struct Creator {
     tree: Tree,
     what: String,
     buffer: Vec<u8>,
+    base: Option<Base>,
     clones: Option<Clones>,
     /// The files that the latest pass has cloned.
     cloned_paths: Vec<Vec<u8>>,
@@ -107,6 +116,13 @@ impl Creator {
                     self.queue_blocks(input, &mut queue)?;
                 }
                 Frame::Clone(entry, number) => self.take_clone(entry, number)?,
+                Frame::Link(path) => {
+                    let (_parents, name) = self.enter(&path)?;
+                    let Some(base) = &self.base else {
+                        return Err(unreadable(&self.what, ErrorKind::InvalidData.into()));
+                    };
+                    self.tree.linked_file(base.directory(), &path, name)?;
+                }
                 Frame::Remove(path) => {
                     let (_parents, name) = self.enter(&path)?;
                     self.tree.remove(name)?;

@@ -7,10 +7,12 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, FileType, Stat, major, minor, readlinkat, statat, syncfs};
+use sha2::{Digest as _, Sha256};
 
+use super::base::Digest;
 use super::blocks::Blocks;
 use super::frame::{BLOCK_BYTES, Block, Frame, Key, put_size};
-use super::{Clones, check_depth, is_copied};
+use super::{Base, Clones, FILE_NAME, check_depth, is_copied};
 use crate::links::Links;
 use crate::packer::{child_path, is_gone, with_path};
 use crate::reader::PERMISSION_BITS;
@@ -27,6 +29,7 @@ pub struct Sender {
     descriptors: Descriptors,
     key: Key,
     blocks: Blocks,
+    base: Option<Base>,
     clones: Option<Clones>,
     /// The whole directory; `None` before the first pass.
     root: Option<Sent>,
@@ -49,12 +52,24 @@ struct Stamp {
     changed_nanos: u32,
 }
 
+impl Stamp {
+    fn digest(&self, path: &[u8]) -> Digest {
+        let mut hash = Sha256::new_with_prefix(self.inode.to_le_bytes());
+        for number in [self.size, self.changed_secs, self.changed_nanos.into()] {
+            hash.update(number.to_le_bytes());
+        }
+        hash.update(path);
+        let whole = hash.finalize();
+        std::array::from_fn(|index| whole[index])
+    }
+}
+
 enum Content {
     /// The children, sorted by name.
     Directory(Box<[Sent]>),
     /// The blocks of a regular file. Its further hard links are `Other`.
     File(Box<[Block]>),
-    /// A regular file whose copy is a clone.
+    /// A regular file whose copy is a clone, or a link to the base. It is never changed in place.
     Cloned,
     /// Links, special files and placeholders for clones, which each pass creates again.
     Other,
@@ -67,6 +82,7 @@ impl Sender {
             descriptors: Descriptors::open()?,
             key: *key,
             blocks: Blocks::new(key),
+            base: None,
             clones: None,
             root: None,
         })
@@ -79,7 +95,32 @@ impl Sender {
         Self { clones, ..self }
     }
 
-    /// Sends the changes of a directory. `now_secs` is the Unix time. The last pass gives `None`,
+    /// Links the files that an earlier copy has, for a receiver with the same `base`.
+    #[must_use]
+    pub fn with_base(self, base: Option<Base>) -> Self {
+        Self { base, ..self }
+    }
+
+    /// The stamps with which this copy becomes a [`Base`].
+    #[must_use]
+    pub fn stamps(&self) -> Vec<u8> {
+        let mut stamps = vec![];
+        let mut open = Vec::from_iter(self.root.iter().map(|root| (root.name.to_vec(), root)));
+        while let Some((path, sent)) = open.pop() {
+            match (&sent.content, &sent.stamp) {
+                (Content::Directory(children), _) => {
+                    open.extend(children.iter().map(|sent| (child_path(&path, &sent.name), sent)));
+                }
+                (Content::File(_) | Content::Cloned, Some(stamp)) => {
+                    stamps.extend(stamp.digest(&path));
+                }
+                (Content::File(_) | Content::Cloned | Content::Other, _) => {}
+            }
+        }
+        stamps
+    }
+
+    /// Sends the changes of a directory, or of a single file, whose copy is [`FILE_NAME`]. `now_secs` is the Unix time. The last pass gives `None`,
     /// which skips the sync that only later passes rely on.
     pub fn pass(
         &mut self,
@@ -89,7 +130,12 @@ impl Sender {
     ) -> io::Result<()> {
         let root = Node::at(CWD, directory)?;
         let has_times = FILE_SYSTEMS_WITH_TIMES.contains(&root.file_system_magic()?);
-        let opened = root.open_directory()?;
+        let is_file = root.kind() == FileType::RegularFile;
+        let opened = if is_file {
+            root.open_file(&self.descriptors)?.into()
+        } else {
+            root.open_directory()?
+        };
         // Without a sync, a program can change a mapped page again and leave the file's time as is.
         // So if the sync fails, no stamp is settled, and the next pass reads the files again.
         let is_synced = now_secs.is_some() && has_times && syncfs(&opened).is_ok();
@@ -99,6 +145,7 @@ impl Sender {
         let mut pass = Pass {
             descriptors: &self.descriptors,
             blocks: &mut self.blocks,
+            base: self.base.as_ref(),
             clones: self.clones.as_ref(),
             clone_count: 0,
             is_last: now_secs.is_none(),
@@ -106,8 +153,9 @@ impl Sender {
             settled_before,
             out: &mut *out,
         };
-        // The root has an empty path and name, and the depth 0.
-        self.root = Some(pass.send(b"", b"", &root, self.root.take(), 0)?);
+        // The root directory has an empty path and name, and the depth 0.
+        let name = if is_file { FILE_NAME.as_bytes() } else { b"" };
+        self.root = Some(pass.send(name, name, &root, self.root.take(), 0)?);
         Frame::End.write(out)
     }
 }
@@ -115,6 +163,7 @@ impl Sender {
 struct Pass<'a, W> {
     descriptors: &'a Descriptors,
     blocks: &'a mut Blocks,
+    base: Option<&'a Base>,
     clones: Option<&'a Clones>,
     clone_count: u64,
     is_last: bool,
@@ -157,6 +206,16 @@ impl<W: Write> Pass<'_, W> {
                 }
                 let old_children = children.unwrap_or_default();
                 Content::Directory(self.send_children(path, node, old_children, depth)?)
+            }
+            (None, None)
+                if node.kind() == FileType::RegularFile
+                    && self
+                        .base
+                        .is_some_and(|base| base.has(path, || stamp(stat).digest(path))) =>
+            {
+                Frame::Link(path.to_owned()).write(self.out)?;
+                is_settled = true;
+                Content::Cloned
             }
             (None, old_content) if node.kind() == FileType::RegularFile => {
                 // The receiver may release the clones of a last pass, so none of them is settled.

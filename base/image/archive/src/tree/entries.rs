@@ -113,6 +113,19 @@ impl Tree {
         self.existing_file(name)
     }
 
+    /// Creates a hard link to the file `path` of another directory.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn linked_file(
+        &mut self,
+        from: BorrowedFd<'_>,
+        path: &[u8],
+        name: &[u8],
+    ) -> Result<(), Error> {
+        self.create(name, "link a file into", |dir| {
+            rustix::fs::linkat(from, path, dir, name, rustix::fs::AtFlags::empty())
+        })
+    }
+
     /// Opens a file that [`Tree::file`] has created, to change it.
     pub(crate) fn existing_file(&self, name: &[u8]) -> Result<File, Error> {
         // The type is checked first, because opening a device can have effects.

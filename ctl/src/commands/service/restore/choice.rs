@@ -52,7 +52,8 @@ impl Restore {
         let name = &service.spec.name;
         let needs_contents = self.from_service.is_some()
             || !self.rename_volume.is_empty()
-            || self.snapshot.is_some();
+            || self.snapshot.is_some()
+            || omits_volume(connection, &service).await?;
         let asks =
             !self.yes && !self.copy && !self.lost && is_running && std::io::stdin().is_terminal();
         let chosen = if needs_contents || asks {
@@ -185,6 +186,16 @@ async fn changes_since(
     }
 }
 
+/// Whether the snapshots of a service lack one of its volumes on purpose.
+async fn omits_volume(connection: &Connection, service: &Service) -> Result<bool, Error> {
+    if service.spec.labels.contains_key(types::service::labels::UNSAVED) {
+        return Ok(true);
+    }
+    let views = ls::list(connection).await?.backups.into_iter();
+    let own = views.filter(|view| view.service == service.spec.name);
+    Ok(own.flat_map(|view| view.record.result.paths).any(|found| found.is_waiting()))
+}
+
 /// The time of the snapshot that the node will select, as far as the managers know it.
 async fn last_confirmed(
     connection: &Connection,
@@ -209,18 +220,20 @@ async fn paths_to_restore(
     let spec = &service.spec;
     if let Some(snapshot) = snapshot.filter(|snapshot| !snapshot.id.is_empty()) {
         let paths = snapshot.paths.iter().map(|saved| saved.path.clone());
-        let options = spec.path_options();
         let is_written = |path: &String| spec.savable_paths().any(|own| own == *path);
-        return Ok(paths.filter(|path| is_written(path) && !options.excludes(path)).collect());
+        return Ok(paths.filter(|path| is_written(path) && !spec.leaves_out(path)).collect());
     }
     let mut paths = spec.saved_paths();
     if !paths.is_empty() {
         let views = ls::list(connection).await?.backups.into_iter();
         let own =
             views.filter(|view| view.service == spec.name && view.record.subject.slot == slot);
-        for found in own.flat_map(|view| view.record.result.paths) {
-            paths.retain(|path| *path != found.path || found.refusal.is_none());
-        }
+        let found = Vec::from_iter(own.flat_map(|view| view.record.result.paths));
+        let named = spec.named_paths();
+        paths.retain(|path| match found.iter().find(|found| found.path == *path) {
+            Some(found) => found.refusal.is_none(),
+            None => named.contains(path),
+        });
     }
     Ok(Vec::from_iter(paths))
 }

@@ -1,14 +1,9 @@
-//! Finds and restores the snapshot of an earlier deployment, for a rollback with its data.
-
-use std::collections::BTreeSet;
+//! Finds the snapshot of an earlier deployment, for a rollback with its data.
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use ctl_local::volume::mv;
-use proto::control::RestoreServiceRequest;
 use types::Timestamp;
-use types::backup::{HIDDEN_ADDRESS, Origin, Snapshot};
-use types::volume_move::MovePhase;
+use types::backup::{HIDDEN_ADDRESS, Snapshot};
 
 use crate::commands::backup::ls;
 
@@ -34,37 +29,4 @@ pub(crate) async fn last_snapshots_of(
     // The list has the newest snapshot of each slot first.
     snapshots.dedup_by_key(|snapshot| snapshot.slot);
     Ok(snapshots)
-}
-
-/// Replaces these volumes of a stopped service with those of a snapshot, and runs no migration.
-pub(crate) async fn restore_stopped(
-    connection: &Connection,
-    service: &str,
-    snapshot: &Snapshot,
-    volumes: &BTreeSet<String>,
-) -> Result<(), Error> {
-    let volumes = volumes.iter().map(|name| (name.clone(), name.clone())).collect();
-    let request = RestoreServiceRequest {
-        key: service.to_owned(),
-        slot: snapshot.slot,
-        snapshot: snapshot.id.clone(),
-        origin: Some((&Origin { service: service.to_owned(), volumes }).into()),
-        ..RestoreServiceRequest::default()
-    };
-    let response = connection.control().restore_service(request).await?;
-    let failure = |problem: String| {
-        Err(Error::Failed(format!("failed to restore {service}.{}: {problem}", snapshot.slot)))
-    };
-    if !response.absent_node.is_empty() {
-        return failure(format!("node {} has its data, and is down", response.absent_node));
-    }
-    let view = mv::wait(connection, response.id).await?;
-    let volume_move = view.volume_move;
-    if volume_move.phase == MovePhase::Canceled {
-        return failure(volume_move.error);
-    }
-    if volume_move.pending.contains(&volume_move.to) {
-        return failure(format!("node {} is no longer connected", view.to));
-    }
-    Ok(())
 }

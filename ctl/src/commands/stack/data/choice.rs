@@ -29,8 +29,8 @@ pub(super) struct Choice {
 pub(super) enum Fate {
     Returns(ReturnedVolume),
     NotSaved,
-    /// Its copy is on a node that it has left.
-    Moved,
+    /// The trash no longer has its recorded copy.
+    Gone,
     /// The trash has no copy, and this error has hidden its snapshots.
     Unknown(String),
 }
@@ -39,22 +39,14 @@ impl Choice {
     pub(super) fn copy(&self) -> Option<&ReturnedVolume> {
         match &self.fate {
             Fate::Returns(copy) => Some(copy),
-            Fate::NotSaved | Fate::Moved | Fate::Unknown(_) => None,
+            Fate::NotSaved | Fate::Gone | Fate::Unknown(_) => None,
         }
     }
 }
 
-/// The entries of a node, oldest first, and then those that are restored but not mounted yet.
-fn entries(node: &NodeTrash) -> impl Iterator<Item = &TrashEntry> {
-    let restored = node
-        .volumes
-        .iter()
-        .filter_map(|volume| volume.restored.as_ref().filter(|entry| entry.volume == volume.name));
-    node.entries.iter().chain(restored)
-}
-
 /// For each volume of a node, the last copy from the first `suitable` deployment that has one.
-/// Earlier copies of that deployment are from attempts that have not replaced it.
+/// Earlier copies of that deployment are from attempts that have not replaced it. This finds the
+/// copies of deployments that were stored without a record.
 fn best_entries<'t>(
     node: &'t NodeTrash,
     suitable: &[Timestamp],
@@ -64,7 +56,8 @@ fn best_entries<'t>(
         let is_of_deployment = |entry: &&TrashEntry| {
             entry.saved.as_ref().is_some_and(|saved| saved.deployed_at == *time)
         };
-        best.extend(entries(node).filter(is_of_deployment).map(|entry| (&*entry.volume, entry)));
+        let own = node.entries.iter().filter(is_of_deployment);
+        best.extend(own.map(|entry| (&*entry.volume, entry)));
     }
     best
 }
@@ -86,26 +79,35 @@ pub(super) fn of_trash(
     rollback: &DataRollback,
     trash: &Trash,
 ) -> Result<Vec<Choice>, Error> {
-    let views = &rollback.volumes;
+    let copies = match &rollback.recorded {
+        Some(saving) => saving.copies.clone(),
+        None => Vec::from_iter(trash.nodes.iter().flat_map(|node| {
+            let best = best_entries(node, &rollback.suitable).into_values();
+            best.map(|entry| ReturnedVolume::of_entry(node.node, entry))
+        })),
+    };
     let mut fates = BTreeMap::new();
-    for view in views {
-        check_listed(trash, &view.name, view.node)?;
-        fates.insert((view.name.as_str(), view.node), Fate::NotSaved);
+    for data in &rollback.written {
+        if rollback.recorded.is_none() {
+            check_listed(trash, &data.name, data.node())?;
+        }
+        fates.insert((data.name.as_str(), data.node()), Fate::NotSaved);
     }
-    for node in &trash.nodes {
-        for (name, entry) in best_entries(node, &rollback.suitable) {
-            let used = || views.iter().filter(|view| view.name == name && view.node.is_some());
-            if used().any(|view| view.node == node.node) || used().next().is_none() {
-                check_no_local_user(stack, node, name)?;
-                fates.remove(&(name, None));
-                fates.insert((name, node.node), Fate::Returns(returned(node, entry)));
-                continue;
-            }
-            for view in used() {
-                if let Some(fate @ Fate::NotSaved) = fates.get_mut(&(name, view.node)) {
-                    *fate = Fate::Moved;
-                }
-            }
+    for copy in &copies {
+        let name = copy.name.as_str();
+        let holder = copy.holder(&copies, &rollback.written).or(copy.node);
+        let trash_of = |id: Option<NodeId>| trash.nodes.iter().find(|node| node.node == id);
+        check_listed(trash, name, copy.node)?;
+        trash_of(holder).map(|node| check_no_local_user(stack, node, name)).transpose()?;
+        let mut entries = trash_of(copy.node).into_iter().flat_map(|node| &node.entries);
+        let is_kept = entries.any(|entry| entry.id == copy.source);
+        // A volume that is missing can still return from a snapshot.
+        if is_kept || !fates.contains_key(&(name, None)) {
+            fates.remove(&(name, None));
+            fates.insert(
+                (name, holder),
+                if is_kept { Fate::Returns(copy.clone()) } else { Fate::Gone },
+            );
         }
     }
     // Single files of the project belong to the program, so no user expects a copy of them.
@@ -113,17 +115,6 @@ pub(super) fn of_trash(
         *fate != Fate::NotSaved || !matches!(Derived::of(name), Some((_, Derived::Files)))
     });
     Ok(labeled(fates, trash))
-}
-
-fn returned(node: &NodeTrash, entry: &TrashEntry) -> ReturnedVolume {
-    ReturnedVolume {
-        name: entry.volume.clone(),
-        node: node.node,
-        saved_at: entry.created_at,
-        source: entry.id.clone(),
-        service: String::new(),
-        slot: 0,
-    }
 }
 
 fn check_no_local_user(stack: &str, node: &NodeTrash, name: &str) -> Result<(), Error> {
@@ -150,22 +141,11 @@ fn labeled(fates: BTreeMap<(&str, Option<NodeId>), Fate>, trash: &Trash) -> Vec<
     choices.collect()
 }
 
-/// The copies that an interrupted command has selected. Fails if one of them is no longer there.
-pub(super) fn recorded(volumes: &[ReturnedVolume], trash: &Trash) -> Result<Vec<Choice>, Error> {
-    for volume in volumes.iter().filter(|volume| !volume.is_from_backup()) {
-        check_listed(trash, &volume.name, volume.node)?;
-        let holders = trash.nodes.iter().filter(|node| node.node == volume.node);
-        if !holders.flat_map(entries).any(|entry| entry.id == volume.source) {
-            return Err(Error::Failed(format!(
-                "the copy {} of volume {} is no longer in the trash: it was deleted, or it has \
-                 returned and a container has mounted it since",
-                volume.source, volume.name
-            )));
-        }
-    }
+/// The copies of a return that is under way.
+pub(super) fn begun(volumes: &[ReturnedVolume]) -> Vec<Choice> {
     let fates =
         volumes.iter().map(|volume| ((&*volume.name, volume.node), Fate::Returns(volume.clone())));
-    Ok(labeled(fates.collect(), trash))
+    labeled(fates.collect(), &Trash::default())
 }
 
 /// Gives the volumes that the trash lacks the last snapshot of the first suitable deployment.
@@ -193,6 +173,7 @@ pub(super) async fn add_snapshots(
                     choice.fate = Fate::Returns(copy);
                 }
             }
+            Err(_) if choice.fate == Fate::Gone => {}
             Err(error) => choice.fate = Fate::Unknown(error.to_string()),
         }
     }
@@ -233,7 +214,7 @@ fn from_backup(
 
 #[cfg(test)]
 mod tests {
-    use types::volume_trash::{PresentVolume, SavedCopy};
+    use types::volume_trash::SavedCopy;
 
     use super::*;
 
@@ -249,21 +230,14 @@ mod tests {
 
     #[test]
     fn last_copy_of_the_first_suitable_deployment_returns() {
-        let restored = |name: &str| PresentVolume {
-            name: name.to_owned(),
-            restored: Some(copy("restored", 5)),
-            ..PresentVolume::default()
-        };
         // The clock was set back between the two suitable deployments.
         let suitable = [Timestamp(5), Timestamp(2)];
-        for (entries, volumes, expected) in [
-            (vec![copy("other", 1), copy("migrated", 7)], vec![], None),
-            (vec![copy("abandoned", 5), copy("last", 5), copy("later", 2)], vec![], Some("last")),
-            (vec![copy("later", 2), copy("migrated", 7)], vec![], Some("later")),
-            (vec![copy("later", 2)], vec![restored("db")], Some("restored")),
-            (vec![], vec![restored("under_another_name")], None),
+        for (entries, expected) in [
+            (vec![copy("other", 1), copy("migrated", 7)], None),
+            (vec![copy("abandoned", 5), copy("last", 5), copy("later", 2)], Some("last")),
+            (vec![copy("later", 2), copy("migrated", 7)], Some("later")),
         ] {
-            let node = NodeTrash { node: None, hostname: String::new(), entries, volumes };
+            let node = NodeTrash { entries, ..NodeTrash::default() };
             let best = best_entries(&node, &suitable);
             assert_eq!(best.get("db").map(|entry| &*entry.id), expected);
         }

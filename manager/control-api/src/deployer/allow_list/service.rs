@@ -27,6 +27,33 @@ use super::{AllowList, Stage};
 const LOG_OPTIONS: [&str; 7] = ["max-size", "max-file", "compress", "mode", "tag", "labels", "env"];
 const LOG_BYTES_MAX: u64 = 1 << 30;
 
+/// Routes and backups have their own checks, and the maximum of autoscaling counts in the totals.
+fn known_labels() -> Vec<&'static str> {
+    let [
+        route,
+        listen,
+        steps,
+        matches,
+        error_rate,
+        autoscale,
+        rebalance,
+        backup,
+        command,
+        accept,
+        disposable,
+        unsaved,
+        writers,
+    ] = labels::ALL;
+    let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
+    [
+        settings.as_slice(),
+        &[accept, disposable, unsaved, writers],
+        &[command, labels::BACKUP_IF_UNNAMED, labels::BACKUP_PATHS, STACK_IMAGE_LABEL],
+        &types::schedule::LABELS,
+    ]
+    .concat()
+}
+
 impl AllowList<'_> {
     pub(in crate::deployer) fn check_service(&mut self, spec: &ServiceSpec) {
         let ServiceSpec {
@@ -43,30 +70,7 @@ impl AllowList<'_> {
         } = spec;
         let stored = self.state.service_by_name(name);
         self.begin(Kind::Service, name, stored.map(|service| &service.spec.labels));
-        // Routes and backups are checked below, and the maximum of autoscaling with the totals.
-        let [
-            route,
-            listen,
-            steps,
-            matches,
-            error_rate,
-            autoscale,
-            rebalance,
-            backup,
-            command,
-            accept,
-            disposable,
-            writers,
-        ] = labels::ALL;
-        let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
-        let known = [
-            settings.as_slice(),
-            &[accept, disposable, writers],
-            &[command, labels::BACKUP_IF_UNNAMED, labels::BACKUP_PATHS, STACK_IMAGE_LABEL],
-            &types::schedule::LABELS,
-        ]
-        .concat();
-        self.check_labels("Labels", labels, &known);
+        self.check_labels("Labels", labels, &known_labels());
         spec.routes().iter().for_each(|route| self.check_route(route));
         if let Some(settings) = spec.backup() {
             self.check_backup(spec, settings);

@@ -18,5 +18,5 @@ async fn return_records_no_snapshot_that_an_operator_would_restore() {
         slot: 1,
     }];
     let request = ReturnData { stack: "shop".to_owned(), volumes, ..ReturnData::default() };
-    assert_refused(Box::pin(api.stop_for_data(request)).await, "only an operator can return");
+    assert_refused(Box::pin(api.return_data(request)).await, "only an operator can return");
 }

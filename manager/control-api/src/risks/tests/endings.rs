@@ -214,13 +214,8 @@ async fn restore_without_paths_says_that_a_tied_service_waits() {
     let restore = Restore {
         subject,
         service_name: "db".to_owned(),
-        snapshot: String::new(),
-        volumes: vec![],
         kind: RestoreKind::SwitchedOff,
-        origin: None,
-        repeats_migrations: false,
-        migrations: vec![],
-        paths: BTreeSet::new(),
+        ..Restore::default()
     };
     let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
     cluster.volume_moves.push(VolumeMove { restore: Some(restore), ..move_to("n2") });

@@ -43,8 +43,14 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
 async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
     let read_prefixes = ["Get", "List", "Find", "Watch", "Inspect", "Plan", "Wait", "Compare"];
     // A claim only reserves a node for ten seconds. The calls that then change it are audited.
-    let other_reads =
-        ["Control/ServiceLogs", "Containers/ReadLogs", "Images/Verify", "Maintenance/Claim"];
+    // So is the save that `AdvanceSave` times.
+    let other_reads = [
+        "Control/ServiceLogs",
+        "Containers/ReadLogs",
+        "Images/Verify",
+        "Maintenance/Claim",
+        "Volumes/AdvanceSave",
+    ];
     for path in proto::rpc_paths() {
         let rpcs::Row { callers, recording, .. } = rpcs::find(path).unwrap();
         let name = short_name(path);

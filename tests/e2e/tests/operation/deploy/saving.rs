@@ -18,7 +18,10 @@ services:
     volumes: ['data:/data', 'photos:/photos', './settings:/settings']
     healthcheck: {test: [CMD, busybox, 'true'], interval: 100ms, retries: 1}
     deploy:
-      labels: {swarm.route: 'shop.test,port=8080,tls=off'}
+      labels:
+        swarm.route: shop.test,port=8080,tls=off
+        swarm.unsaved: /photos
+        swarm.backup-command: test ! -e /broken && cp /memory /data/dump
       update_config: {monitor: 0s}
   migrate:
     image: busybox:1
@@ -28,7 +31,6 @@ volumes: {data: {}, photos: {}}
 ";
 
 const SAVED: &str = "Saved shop_data (1 MiB, paused for ";
-const NOT_SAVED: &str = "Not saved: shop_photos (over 50,000 files).\n";
 
 struct Shop {
     lab: Lab,
@@ -66,12 +68,14 @@ fn deployer_saves_data_without_a_failed_request_and_retries_keep_the_first_copy(
     shop.write_release("true");
     let output = shop.laptop.run(DEPLOY);
     assert!(!output.contains("aved"), "{output}");
-    shop.shell("echo first > /data/index.html; cd /photos; seq 50001 | xargs touch");
+    shop.shell(&format!("ln -s {} /bin/sh", harness::busybox::PROGRAM));
+    shop.shell("echo first > /data/index.html; echo confirmed > /memory; touch /photos/1");
     let task = shop.lab.node(0).run("service ps -q shop_db");
 
     check_nothing_is_saved_needlessly(&shop);
     check_requests_during_the_pause(&shop);
     check_retries(&shop);
+    check_refusal(&shop);
     assert_eq!(shop.lab.node(0).run("service ps -q shop_db"), task);
 }
 
@@ -80,7 +84,7 @@ fn check_nothing_is_saved_needlessly(shop: &Shop) {
     assert!(!output.contains("aved"), "{output}");
     shop.write_release("echo 2");
     let plan = shop.laptop.run("deploy --plan");
-    assert!(plan.contains("Would save shop_data (1 MiB). Would not save: shop_photos"), "{plan}");
+    assert!(plan.contains("Would save shop_data (1 MiB).\n"), "{plan}");
     let output = shop.laptop.run(&format!("{DEPLOY} --save-data none"));
     assert!(!output.contains("aved"), "{output}");
     assert_eq!(shop.copies(), [""; 0]);
@@ -102,7 +106,7 @@ fn check_requests_during_the_pause(shop: &Shop) {
         release.join().unwrap()
     });
     let text = failed.text();
-    assert!(failed.output.contains(SAVED) && failed.output.contains(NOT_SAVED), "{text}");
+    assert!(failed.output.contains(SAVED), "{text}");
     let [plain, with_data] =
         ["rollback shop`", "rollback --data shop`"].map(|part| text.find(part));
     assert!(failed.code == 1 && plain.is_some() && plain < with_data, "{text}");
@@ -116,11 +120,25 @@ fn check_retries(shop: &Shop) {
     }
     shop.laptop.refuses(&format!("{DEPLOY} --save-data none"), "rollback --data shop");
     let copies = shop.copies();
-    assert_eq!(copies.len(), 4, "{copies:?}");
+    assert_eq!(copies.len(), 5, "{copies:?}");
     let first = copies.iter().find(|line| line.ends_with("deployment 2")).unwrap();
     let id = first.split(' ').next().unwrap();
     let worker = shop.lab.node(1);
     worker.run(&format!("volume restore --as first {id}"));
-    let read = "run --rm -v first:/d --entrypoint busybox busybox:1 cat /d/index.html";
-    assert_eq!(worker.run(read), "first\n");
+    let read = "run --rm -v first:/d --entrypoint busybox busybox:1 cat /d/index.html /d/dump";
+    assert_eq!(worker.run(read), "first\nconfirmed\n");
+    assert_eq!(shop.copies().len(), 5, "a restored copy stays");
+}
+
+fn check_refusal(shop: &Shop) {
+    shop.shell("touch /broken");
+    shop.write_release("echo 9");
+    let history = || shop.laptop.run("stack history --format {{.Number}} shop");
+    let before = history();
+    for part in ["the memory of shop_db (its backup command has failed", "--accept unsaved"] {
+        shop.laptop.refuses(&format!("{DEPLOY} --yes"), part);
+    }
+    assert_eq!(history(), before);
+    let output = shop.laptop.run(&format!("{DEPLOY} --accept unsaved"));
+    assert!(output.contains(SAVED), "{output}");
 }

@@ -43,8 +43,10 @@ fn obstacles_are_found_before_the_stop_and_a_plain_rollback_ends_it() {
 
     interrupt_return(&laptop, &lab);
     manager.run("volume trash --empty --force");
-    laptop.refuses("rollback --data", "`swarmctl rollback shop` starts it");
-    laptop.run("rollback");
+    laptop.run("rollback --detach");
+    let_database_end(&lab);
+    manager
+        .wait_printed("stack history --format {{.Result}}:{{.Summary}} shop", "succeeded:rollback");
     assert_eq!(data(manager), "schema 1 2\n");
     assert_eq!(history(manager)[2..], ["succeeded:rollback to 1"]);
     laptop.refuses("rollback --data --yes", "no data of stack shop is saved for deployment 1");
@@ -69,7 +71,7 @@ fn volume_without_an_entry_returns_from_its_backup() {
 }
 
 #[test]
-fn dashboard_offers_both_ways_back() {
+fn dashboard_offers_both_ways_back_and_a_return_outlasts_the_browser() {
     let Some(lab) = Browser::is_installed().then(swarm).flatten() else { return };
     let manager = lab.node(0);
     lose_row(&lab, |stack| stack);
@@ -79,6 +81,7 @@ fn dashboard_offers_both_ways_back() {
     let dashboard = Dashboard::of_socket(&lab, &browser, &manager.socket()).unwrap();
     dashboard.open("volumes").unwrap();
     audit_page(&browser, "trash", "saved from deployment 1");
+    manager.run("exec shop_db busybox touch /data/hold");
     for (verb, command) in
         [("volume-restore", "volume restore"), ("data-rollback", "rollback --data --to 1 shop")]
     {
@@ -87,6 +90,15 @@ fn dashboard_offers_both_ways_back() {
         browser.click("#confirm:enabled").unwrap();
         browser.wait("!document.querySelector('dialog form')").unwrap();
     }
+    // The browser leaves while the database is still stopping.
+    manager.wait_printed("overview", "stopped for a return of its data");
+    dashboard.open("").unwrap();
+    audit_page(&browser, "return", "stopped for a return of its data");
+    drop(dashboard);
+    drop(browser);
+    let_database_end(&lab);
+    manager
+        .wait_printed("stack history --format {{.Result}}:{{.Summary}} shop", "succeeded:rollback");
     assert_eq!(lab.node(1).run("run --rm -v notes:/notes busybox:1 busybox ls /notes"), "first\n");
     assert_eq!(data(manager), "row schema 1\n");
 }

@@ -8,13 +8,11 @@ use tokio::sync::mpsc::OwnedPermit;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 use types::backup::BackupOrder;
-use types::volume_trash::SavedCopy;
-use volume::{CachedShadow, Cost, Export, TrashCopy};
+use types::volume_trash::{SavedCopy, TrashEntry};
+use volume::{CachedShadow, Content, Export, TrashCopy};
 
 use super::{Omission, Subject};
 use crate::volumes::schedules::Upload;
-
-const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// All of its passes block.
 pub(super) struct Job {
@@ -29,13 +27,13 @@ pub(super) struct Job {
 
 /// The lists have a copy for each volume once the job has begun.
 enum Target {
-    Trash { cost: Cost, copies: Vec<TrashCopy> },
+    Trash { content: Content, saved: SavedCopy, copies: Vec<TrashCopy> },
     Backup { order: Box<BackupOrder>, upload: OwnedPermit<Upload>, shadows: Vec<CachedShadow> },
 }
 
 impl Job {
-    pub(super) fn for_trash(volume: String, cost: Cost) -> Self {
-        let target = Target::Trash { cost, copies: vec![] };
+    pub(super) fn for_trash(volume: String, content: Content, saved: SavedCopy) -> Self {
+        let target = Target::Trash { content, saved, copies: vec![] };
         Self::new(Subject::Volume(volume.clone()), [volume].into(), target)
     }
 
@@ -50,22 +48,16 @@ impl Job {
         Self { subject, volumes, stop: CancellationToken::new(), pass_time: Duration::ZERO, target }
     }
 
-    /// A large volume can need more than the `usual` pause, and its schedule already allows that.
-    pub(super) fn pause_limit(&self, usual: Duration) -> Duration {
-        match &self.target {
-            Target::Trash { .. } => usual,
-            Target::Backup { order, .. } => order.settings.pause.min(BACKUP_PAUSE_MAX).max(usual),
-        }
+    pub(super) fn is_backup(&self) -> bool {
+        matches!(self.target, Target::Backup { .. })
     }
 
     /// Copies the volumes while their containers run.
     pub(super) fn begin(&mut self, exports: &[Arc<Export>]) -> Result<(), Omission> {
         for export in exports {
             match &mut self.target {
-                Target::Trash { cost, copies } => {
-                    let mut copy = export.trash_copy(*cost)?.ok_or(Omission::NoRoom)?;
-                    copy.catch_up(&self.stop)?;
-                    copies.push(copy);
+                Target::Trash { content, saved, copies } => {
+                    copies.push(export.trash_copy(*content, saved, &self.stop)?);
                 }
                 Target::Backup { shadows, .. } => {
                     let mut shadow = export.cached_shadow(&self.stop)?.ok_or(Omission::NoRoom)?;
@@ -87,20 +79,20 @@ impl Job {
         }?)
     }
 
+    /// Returns the entry of a copy once it is durable. A backup only begins its upload.
     pub(super) fn deliver(
         self,
-        saved: SavedCopy,
         moment: Timestamp,
         pause: Duration,
-    ) -> Result<(), volume::Error> {
+    ) -> Result<Option<TrashEntry>, volume::Error> {
         match self.target {
-            Target::Trash { copies, .. } => {
-                copies.into_iter().try_for_each(move |copy| copy.commit(saved.clone(), moment))
+            Target::Trash { saved, mut copies, .. } => {
+                copies.pop().map(|copy| copy.commit(saved, moment)).transpose()
             }
             Target::Backup { order, upload, shadows } => {
                 let recall = self.stop;
                 upload.send(Upload { order: *order, shadows, recall, made_at: moment, pause });
-                Ok(())
+                Ok(None)
             }
         }
     }

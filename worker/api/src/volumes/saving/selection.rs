@@ -1,63 +1,65 @@
 //! Selects the volumes that a save copies into the trash, and the backups that it starts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use background::on_thread;
-use volume::{Cost, Measurement};
+use tokio::time::{Instant, sleep};
+use volume::Export;
 
 use super::job::Job;
-use super::{Omission, Save, Subject};
+use super::{BUSY_POLL, Omission, Save, Saved, Subject};
+
+/// How long a backup, a move or another deployment may delay the save.
+const RESERVATION_WAIT_MAX: Duration = Duration::from_mins(10);
 
 impl Save {
-    /// Returns the jobs, the cheapest first, and enters the expected results in the report.
+    /// Returns the jobs, the smallest first, and enters the expected results in the report.
     pub(super) async fn select(&mut self) -> Vec<Job> {
+        let store = self.store.clone();
+        let request = Arc::clone(&self.request);
+        let results = on_thread(move || {
+            let measure = |name: &str| {
+                store.check_saving(name, &request.stack, request.deployer.as_ref())?;
+                store.measure(name)
+            };
+            Vec::from_iter(request.names.iter().map(|name| (name.clone(), measure(name))))
+        });
         let mut measured = vec![];
-        for (name, result) in self.measure().await {
+        for (name, result) in results.await {
             match result {
-                Ok(Some(measurement)) => measured.push((name, measurement)),
-                Ok(None) => {}
+                Ok(content) => measured.extend(content.map(|content| (name, content))),
                 Err(error) => self.omit(Subject::Volume(name), error.into()),
             }
         }
+        measured.sort_by_key(|(_, content)| content.bytes);
         let with_data: BTreeSet<String> = measured.iter().map(|(name, _)| name.clone()).collect();
         let mut jobs = vec![];
-        for (name, result) in within_limit(measured, self.limits.cost) {
-            if let Ok(measurement) = &result {
-                jobs.push(Job::for_trash(name.clone(), measurement.cost));
-            }
-            let size = result.map(|measurement| measurement.size_bytes);
-            self.report.results.insert(Subject::Volume(name), size);
+        for (name, content) in measured {
+            let saved = Saved { size_bytes: content.bytes, entry: None };
+            self.report.results.insert(Subject::Volume(name.clone()), Ok(saved));
+            jobs.push(Job::for_trash(name, content, self.request.saved.clone()));
         }
         for (order, uploads) in self.parts.schedules.running() {
-            if order.volumes.is_disjoint(&with_data) || !self.may_pause(&order.volumes) {
+            // Only a backup of its own finds out whether new data is too large.
+            if order.volumes.is_disjoint(&with_data)
+                || !order.unnamed.is_empty()
+                || !self.may_pause(&order.volumes)
+            {
                 continue;
             }
             let subject = Subject::Backup(order.record.name.clone());
             match uploads.try_reserve_owned() {
                 _ if !order.settings.needs_copy() => self.omit(subject, Omission::WithoutCopy),
                 Ok(upload) => {
-                    self.report.results.insert(subject, Ok(0));
+                    self.report.results.insert(subject, Ok(Saved::default()));
                     jobs.push(Job::for_backup(order, upload));
                 }
                 Err(_) => self.omit(subject, Omission::Uploading),
             }
         }
         jobs
-    }
-
-    async fn measure(&self) -> Vec<(String, Result<Option<Measurement>, volume::Error>)> {
-        let store = self.store.clone();
-        let request = Arc::clone(&self.request);
-        let limit = self.limits.cost;
-        on_thread(move || {
-            let measure = |name: &str| {
-                let volume = store.check_saving(name, &request.stack, request.deployer.as_ref())?;
-                store.measure(&volume, limit)
-            };
-            request.names.iter().map(|name| (name.clone(), measure(name))).collect()
-        })
-        .await
     }
 
     /// A deployer must not pause the containers of other stacks through a backup that they share.
@@ -67,51 +69,42 @@ impl Save {
             |name: &String| self.store.check_saving(name, &self.request.stack, deployer).is_ok();
         deployer.is_none() || volumes.iter().all(is_own)
     }
-}
 
-/// Takes the smallest volumes, as long as their sum stays within the limit.
-fn within_limit(
-    mut volumes: Vec<(String, Measurement)>,
-    limit: Cost,
-) -> Vec<(String, Result<Measurement, Omission>)> {
-    volumes.sort_by_key(|(_, measurement)| measurement.cost);
-    let mut sum = Cost::default();
-    let decide = |(name, measurement): (String, Measurement)| {
-        let total = sum + measurement.cost;
-        if total.bytes > limit.bytes {
-            return (name, Err(Omission::TooLarge));
+    /// Reserves the volumes of the jobs, and leaves out the jobs for which that fails. Two saves
+    /// cannot wait for each other, because both take the names in their order.
+    pub(super) async fn reserve(&mut self, jobs: &mut Vec<Job>) -> BTreeMap<String, Arc<Export>> {
+        let deadline = Instant::now() + RESERVATION_WAIT_MAX;
+        let mut exports = BTreeMap::new();
+        for name in BTreeSet::from_iter(jobs.iter().flat_map(|job| job.volumes.clone())) {
+            match self.begin_saving(&name, deadline).await {
+                Ok(export) => drop(exports.insert(name, Arc::new(export))),
+                Err(error) => {
+                    let omission = Omission::from(error);
+                    for job in jobs.extract_if(.., |job| job.volumes.contains(&name)) {
+                        self.omit(job.subject, omission.clone());
+                    }
+                }
+            }
         }
-        if total.files > limit.files {
-            return (name, Err(Omission::TooManyFiles));
-        }
-        sum = total;
-        (name, Ok(measurement))
-    };
-    volumes.into_iter().map(decide).collect()
-}
+        exports
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn smallest_volumes_are_taken_until_the_limit() {
-        for (costs, expected) in [
-            (&[(10, 10)][..], "0"),
-            (&[(11, 1)], "0: over 2 GiB"),
-            (&[(1, 11)], "0: over 50,000 files"),
-            (&[(7, 1), (2, 1), (3, 1)], "1, 2, 0: over 2 GiB"),
-            (&[(1, 20), (9, 1)], "0: over 50,000 files, 1"),
-        ] {
-            let volumes = costs.iter().enumerate().map(|(number, &(bytes, files))| {
-                (number.to_string(), Measurement { cost: Cost { bytes, files }, size_bytes: 99 })
-            });
-            let results = within_limit(volumes.collect(), Cost { bytes: 10, files: 10 });
-            let texts = results.into_iter().map(|(name, result)| match result {
-                Ok(_) => name,
-                Err(omission) => format!("{name}: {omission}"),
-            });
-            assert_eq!(Vec::from_iter(texts).join(", "), expected);
+    async fn begin_saving(&self, name: &str, deadline: Instant) -> Result<Export, volume::Error> {
+        loop {
+            let store = self.store.clone();
+            let request = Arc::clone(&self.request);
+            let own = name.to_owned();
+            let begin = move || store.begin_saving(&own, &request.stack, request.deployer.as_ref());
+            match background::blocking(begin).await {
+                Err(error)
+                    if error.is_temporary()
+                        && Instant::now() < deadline
+                        && !self.caller_left.is_cancelled() =>
+                {
+                    sleep(BUSY_POLL).await;
+                }
+                result => return result,
+            }
         }
     }
 }

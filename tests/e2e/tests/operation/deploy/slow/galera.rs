@@ -93,6 +93,25 @@ impl Drop for Galera {
 }
 
 #[test]
+fn members_return_from_a_release_with_their_data() {
+    let Some(galera) = Galera::deploy() else { return };
+    let first = galera.wait_until_whole();
+    galera.query(MEMBERS[0], "CREATE TABLE kept (id int PRIMARY KEY) SELECT 7 AS id").unwrap();
+    let file = std::fs::read_to_string(galera.laptop.dir.join("compose.yaml")).unwrap();
+    galera.laptop.write("compose.yaml", &file.replace("sh /writer.sh", "sh /writer.sh 2"));
+    assert!(galera.laptop.run(DEPLOY).contains("Saved galera_g1, galera_g2, galera_g3"));
+    galera.wait_until_whole();
+    let fewest = format!("SELECT min(members) FROM notes WHERE id > {first}");
+    assert_eq!(galera.query(MEMBERS[0], &fewest).unwrap().trim(), "3");
+
+    galera.query(MEMBERS[0], "DELETE FROM kept").unwrap();
+    galera.laptop.run("rollback --data --yes");
+    for member in MEMBERS {
+        assert_eq!(wait_ok("the row", || galera.query(member, "SELECT id FROM kept")), "7\n");
+    }
+}
+
+#[test]
 fn members_pass_an_update_and_return_from_a_power_cut() {
     let Some(mut galera) = Galera::deploy() else { return };
     let first = galera.wait_until_whole();

@@ -42,7 +42,7 @@ fn example_registry_serves_nodes_and_crane_and_is_backed_up() {
     fs::write(dir.join("htpasswd"), HTPASSWD).unwrap();
     let mut deploy = manager.ctl_command(&words("stack deploy --wait"));
     deploy.envs([("REGISTRY_IMAGE", "registry:1"), ("REGISTRY_ROUTE", "registry.test,tls=off")]);
-    run(deploy.env("BACKUP", "every=1h").current_dir(&dir)).unwrap();
+    run(deploy.current_dir(&dir)).unwrap();
 
     let crane = |line: &str| {
         let mut command = manager.command(&crane_program)?;

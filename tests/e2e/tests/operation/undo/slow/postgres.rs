@@ -2,11 +2,12 @@
 //! the return. Each time, the confirmed transactions come back, and the balances agree.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::ensure;
 use harness::applications::{self, Packages};
 use harness::disk::FileSystem;
-use harness::{Finished, HostOptions, Signal, wait_until};
+use harness::{Finished, HostOptions, Random, Signal, number_from_env, wait_until};
 
 use super::*;
 
@@ -66,6 +67,8 @@ volumes: {data: {}, uploads: {}}
 "#;
 
 const RETURN: &str = "rollback --data --yes shop";
+/// About the time from the start of the command to that of the tasks.
+const RETURN_MILLISECONDS: usize = 2500;
 /// The index of the only worker, which runs all tasks.
 const WORKER: usize = 3;
 
@@ -111,7 +114,7 @@ impl Shop {
     fn deploy(&self, version: u32) -> Finished {
         let file = self.lab.dir().join("compose.yaml");
         std::fs::write(&file, STACK.replace("VERSION", &version.to_string())).unwrap();
-        self.manager().finish(&format!("deploy --yes --save-data all -f {}", file.display()), "")
+        self.manager().finish(&format!("deploy --yes -f {}", file.display()), "")
     }
 
     fn shell(&self, service: &str, script: &str) -> String {
@@ -160,14 +163,18 @@ impl Shop {
         assert_eq!(replaced_count(self.manager()), 2, "{name}");
     }
 
-    /// Kills the victim when the client has printed `line`. Then repeats the command.
-    fn interrupted_return(&self, victim: Victim, line: &str) {
+    /// Kills the victim this long after the start of the command. Only repeats a command whose return
+    /// the managers have not accepted.
+    fn interrupted_return(&self, victim: Victim, delay: Duration) {
         let daemon = match victim {
             Victim::Client => None,
             Victim::Worker => Some(self.lab.node(WORKER)),
             Victim::Leader => Some(self.lab.node(self.lab.leader())),
         };
-        let mut client = start_until(self.manager().ctl_command(&words(RETURN)), line);
+        let mut command = self.manager().ctl_command(&words(RETURN));
+        let mut client = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+        // The delay is the input of the test, and waits for nothing.
+        std::thread::sleep(delay);
         match daemon {
             None => client.kill().unwrap(),
             Some(node) => {
@@ -175,12 +182,17 @@ impl Shop {
                 node.start_daemon().unwrap();
             }
         }
-        let first = client.wait_with_output().unwrap().status;
-        println!("  the first command has ended with {first}");
+        let first = client.wait_with_output().unwrap();
+        let is_accepted = String::from_utf8(first.stdout).unwrap().contains("Preparing");
+        println!("  the command has ended with {}; accepted: {is_accepted}", first.status);
         self.lab.wait_nodes_ready(4);
-        wait_ok("the repeated command", || {
-            let repeated = self.manager().finish(RETURN, "");
-            ensure!(repeated.code == 0, repeated.text());
+        wait_ok("the end of the return", || {
+            if !is_accepted {
+                let repeated = self.manager().finish(RETURN, "");
+                ensure!(repeated.code == 0, repeated.text());
+            }
+            let last = history(self.manager()).pop().unwrap();
+            ensure!(last == "succeeded:rollback to 1 with data", last);
             Ok(())
         });
     }
@@ -202,12 +214,12 @@ fn check_returns(file_system: FileSystem) {
     shop.round("a plain rollback that fails", failed_rollback, undo);
     shop.round("a second bad release", || [3, 4].into_iter().for_each(|bad| deploy(bad, 1)), undo);
 
-    let steps = ["Stopping", "Returned shop_data", "Returned shop_uploads", "Starting"];
-    for victim in [Victim::Client, Victim::Worker, Victim::Leader] {
-        for line in steps {
-            let name = format!("{victim:?} dies after {line:?}");
-            shop.round(&name, || deploy(2, 0), || shop.interrupted_return(victim, line));
-        }
+    let mut random = Random::new(number_from_env("SEED").unwrap_or(0));
+    let victims = [Victim::Client, Victim::Worker, Victim::Leader].into_iter().cycle();
+    for victim in victims.take(number_from_env("ROUNDS").unwrap_or(12)) {
+        let delay = Duration::from_millis(random.below(RETURN_MILLISECONDS) as u64);
+        let name = format!("{victim:?} dies after {delay:?}");
+        shop.round(&name, || deploy(2, 0), || shop.interrupted_return(victim, delay));
     }
     let check = "/usr/lib/postgresql/*/bin/pg_amcheck --install-missing --heapallindexed";
     assert_eq!(shop.shell("shop_load", check), "");

@@ -25,7 +25,6 @@ use trace::Span;
 use crate::cli::{command_line, completion, docker, effect, names};
 
 /// Runs the command line, in the syntax of Docker if the program was invoked as `docker`.
-#[must_use]
 pub fn main() -> ExitCode {
     // If a shell has called the program for tab completion, this responds and exits.
     completion::complete();

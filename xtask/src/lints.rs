@@ -7,7 +7,7 @@ use std::process::Command;
 
 pub(crate) const CLIPPY: &str = "clippy-driver";
 
-/// The version of Rust whose lints the code passes, such as `1.95`.
+/// The version of Rust whose lints the code passes, such as `1.100`.
 pub(crate) const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl Lints {
         output.status.success().then(|| Self::of(&String::from_utf8_lossy(&output.stdout)))
     }
 
-    /// For Rust 1.95, `clippy_version` is like `clippy 0.1.95 (59807616e 2026-04-14)`.
+    /// For Rust 1.100, `clippy_version` is like `clippy 0.1.100 (20ddd0171 2026-11-25)`.
     fn of(clippy_version: &str) -> Self {
         let number = clippy_version.split_whitespace().nth(1);
         if number == Some(&format!("0.{RUST_VERSION}")) { Self::Enforced } else { Self::Shown }

@@ -13,7 +13,7 @@ use crate::{build, dist};
 const TARGET: &str = "aarch64-apple-darwin";
 /// The name of the program in a release.
 pub(crate) const FILE_NAME: &str = "swarmctl-macos-arm64";
-const PACKAGES: [&str; 3] = ["rust=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0", "zig=0.15.2"];
+const PACKAGES: [&str; 3] = ["rust=1.100", "rust-std-aarch64-apple-darwin=1.100", "zig=0.15.2"];
 /// The directory of the toolchain, in the target directory.
 const DIRECTORY: &str = "macos-toolchain";
 /// The name of the file with [`WRAPPER`], in that directory.

@@ -6,8 +6,8 @@ runs:
     # A toolchain file would fail on machines that cannot download a compiler, so the pin is here.
     - shell: bash
       run: |
-        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
-        rustup default 1.95.0
+        rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt
+        rustup default 1.100.1
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -1,6 +1,6 @@
 //! The form that shows the plan and the command of an action, before the user confirms it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::Snapshot;
 use types::ChangePlan;
 use types::change_plan::TaskEffect;
@@ -19,7 +19,7 @@ pub(crate) fn form(
     verb: Verb,
     query: &str,
     planned: &Result<(ChangePlan, Action), String>,
-) -> Markup {
+) -> Html {
     let name = parameter(query, "name");
     let number = parameter(query, "number");
     // An action on a node has its ID as `name`, and the heading shows the hostname instead.
@@ -85,7 +85,7 @@ pub(crate) fn form(
     }
 }
 
-fn render_plan(plan: &ChangePlan) -> Markup {
+fn render_plan(plan: &ChangePlan) -> Html {
     let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
     let shown_tasks = plan.tasks.iter().take(SHOWN_TASKS_MAX);
     let task_table = table(&["Task", "Effect", "Node"], shown_tasks, |task| {

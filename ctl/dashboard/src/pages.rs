@@ -13,7 +13,7 @@ mod states;
 mod streams;
 mod trash;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use report::Snapshot;
 
 use crate::action::Verb;
@@ -40,7 +40,7 @@ const MENU: [(&str, Page); 13] = [
 
 /// The complete HTML of a page. `base` is the path at which its relative links start. `script.js`
 /// fills the empty elements, and filters the page as the user types into a `data-filter` input.
-pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
+pub(crate) fn document(view: &View<'_>, base: &str) -> Html {
     let search_text = (*view.page == Page::Search).then_some(&view.feeds.filter);
     html! {
         (DOCTYPE)
@@ -66,7 +66,7 @@ pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
     }
 }
 
-fn head(title: &str, base: &str, script: &str) -> Markup {
+fn head(title: &str, base: &str, script: &str) -> Html {
     html! {
         meta name="viewport" content="width=device-width, initial-scale=1";
         title { (title) " · swarm" }
@@ -78,7 +78,7 @@ fn head(title: &str, base: &str, script: &str) -> Markup {
 }
 
 /// The page of a terminal. `container` is the ID of a task, or the name of a container.
-pub(crate) fn terminal(swarm: &Snapshot, container: &str, base: &str) -> Markup {
+pub(crate) fn terminal(swarm: &Snapshot, container: &str, base: &str) -> Html {
     let task = swarm.tasks.iter().find(|task| task.id.as_str() == container);
     let (name, key, back) = match task {
         Some(task) => (
@@ -120,7 +120,7 @@ pub(crate) fn terminal(swarm: &Snapshot, container: &str, base: &str) -> Markup 
 }
 
 /// The part of a page that is replaced while the page is open.
-pub(crate) fn live_part(view: &View<'_>) -> Markup {
+pub(crate) fn live_part(view: &View<'_>) -> Html {
     let feed_problem = view.feeds.problems.first().filter(|_| view.banner.is_none());
     html! {
         nav #menu aria-label="Pages" {
@@ -186,7 +186,7 @@ fn title(view: &View<'_>) -> String {
     }
 }
 
-fn not_found_page(view: &View<'_>) -> Markup {
+fn not_found_page(view: &View<'_>) -> Html {
     html! {
         header { h1 { (title(view)) } }
         .empty {
@@ -200,7 +200,7 @@ fn not_found_page(view: &View<'_>) -> Markup {
 }
 
 /// The main part of a page; `None` if its object does not exist.
-fn main_part(view: &View<'_>) -> Option<Markup> {
+fn main_part(view: &View<'_>) -> Option<Html> {
     match view.page {
         Page::Overview => Some(overview::page(view)),
         Page::Stack(name, tab) => details::stack(view, name, *tab),
@@ -215,7 +215,7 @@ fn main_part(view: &View<'_>) -> Option<Markup> {
 }
 
 /// A page with a list. Without rows, it shows a hint, and an example command unless that is empty.
-fn list(view: &View<'_>) -> Option<Markup> {
+fn list(view: &View<'_>) -> Option<Html> {
     let (table, hint, example) = match view.page {
         Page::Networks => (
             networks::list(view),
@@ -267,7 +267,7 @@ fn list(view: &View<'_>) -> Option<Markup> {
     Some(list_page(view, table, hint, example))
 }
 
-fn list_page(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) -> Markup {
+fn list_page(view: &View<'_>, table: Option<Html>, hint: &str, example: &str) -> Html {
     html! {
         header {
             h1 { (menu_title(view.page)) }
@@ -302,7 +302,7 @@ fn list_page(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) 
 }
 
 /// Adding a node needs the user's SSH keys and may ask questions, so it runs in a terminal.
-fn add_node(swarm: &Snapshot) -> Markup {
+fn add_node(swarm: &Snapshot) -> Html {
     html! {
         details.card {
             summary.line { b { "Add node" } }
@@ -314,18 +314,18 @@ fn add_node(swarm: &Snapshot) -> Markup {
     }
 }
 
-fn container_tables(view: &View<'_>) -> Option<Markup> {
+fn container_tables(view: &View<'_>) -> Option<Html> {
     let local_title = if view.swarm.is_swarm() { "Without a service" } else { "On this machine" };
     sections([("Tasks", lists::tasks(view)), (local_title, machine::containers(view))])
 }
 
 /// The tables below their titles; `None` if all of them are empty.
-fn sections<const N: usize>(tables: [(&str, Option<Markup>); N]) -> Option<Markup> {
+fn sections<const N: usize>(tables: [(&str, Option<Html>); N]) -> Option<Html> {
     let has_rows = tables.iter().any(|(_, table)| table.is_some());
     has_rows.then(|| html! { @for (title, table) in tables { (section(title, table)) } })
 }
 
-fn search_results(view: &View<'_>) -> Option<Markup> {
+fn search_results(view: &View<'_>) -> Option<Html> {
     if view.feeds.filter.is_empty() {
         return None;
     }

@@ -1,6 +1,6 @@
 //! Reusable HTML components of the pages, such as badges, links, buttons and tables.
 
-use maud::{Markup, PreEscaped, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use report::changes::Change;
 use report::{NodeView, Snapshot};
 use syntax::human;
@@ -26,9 +26,9 @@ pub(crate) enum Tone {
     Quiet,
 }
 
-impl Render for Tone {
-    fn render_to(&self, class: &mut String) {
-        class.push_str(match self {
+impl ToHtml for Tone {
+    fn append_html_to(&self, class: &mut Output) {
+        class.push(match self {
             Self::Good => "good",
             Self::Busy => "busy",
             Self::Warning => "warning",
@@ -38,42 +38,42 @@ impl Render for Tone {
     }
 }
 
-pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+pub(crate) fn badge(tone: Tone, text: &str) -> Html {
     html! { span.badge.(tone) { (text) } }
 }
 
 /// A link to the page of an object. `kind` is the first segment of its path, such as `services`.
-pub(crate) fn link(kind: &str, name: &str) -> Markup {
+pub(crate) fn link(kind: &str, name: &str) -> Html {
     html! { a href=(object_url(kind, name)) { (name) } }
 }
 
-pub(crate) fn node_link(node: Option<&NodeView>) -> Markup {
-    let Some(NodeView { node, name, .. }) = node else { return Markup::default() };
+pub(crate) fn node_link(node: Option<&NodeView>) -> Html {
+    let Some(NodeView { node, name, .. }) = node else { return Html::default() };
     html! { a href={ "nodes/" (node.id) } { (name) } }
 }
 
-pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Markup {
+pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Html {
     html! { @if then.is_set() { time title=(then) { (human::ago(now, then)) } } }
 }
 
 /// An empty element, which `script.js` fills with the time in the user's time zone, and with the
 /// date unless that is today.
-pub(crate) fn clock(at: Timestamp) -> Markup {
+pub(crate) fn clock(at: Timestamp) -> Html {
     html! { time datetime=(at) {} }
 }
 
 /// The name of an image without its digest, with the full reference as tooltip.
-pub(crate) fn image(reference: &str) -> Markup {
+pub(crate) fn image(reference: &str) -> Html {
     html! { span title=(reference) { (report::without_digest(reference)) } }
 }
 
 /// Renders a message, with the commands between its backticks as code.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     prose_with(text, str::to_owned)
 }
 
 /// Like [`prose`], but passes each command through `rewrite_command`.
-pub(crate) fn prose_with(text: &str, rewrite_command: impl Fn(&str) -> String) -> Markup {
+pub(crate) fn prose_with(text: &str, rewrite_command: impl Fn(&str) -> String) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @let is_in_backticks = index % 2 == 1;
@@ -83,7 +83,7 @@ pub(crate) fn prose_with(text: &str, rewrite_command: impl Fn(&str) -> String) -
 }
 
 /// A button for which `script.js` opens the dialog of an [`Action`]. Readers see no buttons.
-pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str) -> Markup {
+pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str) -> Html {
     button_with_number(swarm, verb, name, None)
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn button_with_number(
     verb: Verb,
     name: &str,
     number: Option<u64>,
-) -> Markup {
+) -> Html {
     action_button(
         swarm,
         &Action { verb, name: name.to_owned(), number, values: vec![] },
@@ -102,7 +102,7 @@ pub(crate) fn button_with_number(
 }
 
 /// A button whose dialog starts with the values of `action`.
-pub(crate) fn action_button(swarm: &Snapshot, action: &Action, label: &str) -> Markup {
+pub(crate) fn action_button(swarm: &Snapshot, action: &Action, label: &str) -> Html {
     html! {
         @if !swarm.is_reader {
             button.primary[action.verb == Verb::Promote] data-plan=(action.query()) { (label) }
@@ -111,7 +111,7 @@ pub(crate) fn action_button(swarm: &Snapshot, action: &Action, label: &str) -> M
 }
 
 /// A command of `swarmctl` with these arguments, and a button that copies it.
-pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
+pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Html {
     let line = format!("{} {arguments}", swarm.program);
     html! {
         .command {
@@ -122,12 +122,12 @@ pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
 }
 
 /// A link to a terminal in a container. Readers see none.
-pub(crate) fn terminal_link(swarm: &Snapshot, container: &str) -> Markup {
+pub(crate) fn terminal_link(swarm: &Snapshot, container: &str) -> Html {
     html! { @if !swarm.is_reader { a.button href=(object_url("terminal", container)) { "Terminal" } } }
 }
 
 /// A link that opens the site of a route. No site has the name of a wildcard.
-pub(crate) fn site_link(swarm: &Snapshot, route: &Route) -> Markup {
+pub(crate) fn site_link(swarm: &Snapshot, route: &Route) -> Html {
     html! {
         @if route.host.starts_with('*') { span { (route.name()) } }
         @else { a.site href=(swarm.url(route)) target="_blank" rel="noreferrer" { (route.name()) } }
@@ -138,15 +138,15 @@ pub(crate) fn site_link(swarm: &Snapshot, route: &Route) -> Markup {
 pub(crate) fn table<T>(
     columns: &[&str],
     items: impl IntoIterator<Item = T>,
-    row: impl Fn(T) -> Markup,
-) -> Option<Markup> {
+    row: impl Fn(T) -> Html,
+) -> Option<Html> {
     // `count` below may poll the iterator again after its end.
     let mut items = items.into_iter().fuse();
     let rows: Vec<_> = items.by_ref().take(SHOWN_ROWS_MAX).map(row).collect();
     (!rows.is_empty()).then(|| table_markup(columns, &rows, items.count()))
 }
 
-fn table_markup(columns: &[&str], rows: &[Markup], omitted_rows: usize) -> Markup {
+fn table_markup(columns: &[&str], rows: &[Html], omitted_rows: usize) -> Html {
     html! {
         .table tabindex="0" {
             table {
@@ -163,17 +163,17 @@ fn table_markup(columns: &[&str], rows: &[Markup], omitted_rows: usize) -> Marku
 }
 
 /// The section exists even without content, because `script.js` merges elements by position.
-pub(crate) fn section(title: &str, content: Option<Markup>) -> Markup {
+pub(crate) fn section(title: &str, content: Option<Html>) -> Html {
     html! { section { @if let Some(content) = content { h2 { (title) } (content) } } }
 }
 
 /// A list of names and values, without the empty values.
-pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
-    let shown = facts.iter().filter(|(_, PreEscaped(value))| !value.is_empty());
+pub(crate) fn facts(facts: &[(&str, Html)]) -> Html {
+    let shown = facts.iter().filter(|(_, value)| !value.clone().into_string().is_empty());
     html! { dl.facts { @for (name, value) in shown { div { dt { (name) } dd { (value) } } } } }
 }
 
-pub(crate) fn labels(labels: &Labels) -> Markup {
+pub(crate) fn labels(labels: &Labels) -> Html {
     let own = labels.iter().filter(|(key, _)| !key.starts_with("com.docker.stack."));
     html! { @for (key, value) in own { code.label { (key) "=" (value) } " " } }
 }
@@ -188,7 +188,7 @@ pub(crate) enum Variables {
 }
 
 /// The old and new values of the fields that a change sets, for each object.
-pub(crate) fn differences(objects: &[ObjectPlan], variables: Variables) -> Markup {
+pub(crate) fn differences(objects: &[ObjectPlan], variables: Variables) -> Html {
     html! {
         @for object in objects {
             .diff {
@@ -216,7 +216,7 @@ pub(crate) fn differences(objects: &[ObjectPlan], variables: Variables) -> Marku
     }
 }
 
-fn difference(change: &Change, text: &str) -> Markup {
+fn difference(change: &Change, text: &str) -> Html {
     html! {
         @match (&change.old, &change.new) {
             (Some(_), Some(_)) => span.changed { "~ " (text) },

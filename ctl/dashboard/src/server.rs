@@ -17,7 +17,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use maud::Markup;
+use maud::Html;
 use proto::containers::exec_request;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -215,7 +215,7 @@ impl Server {
     }
 
     /// The dialog that shows what the action in `query` would change.
-    async fn preview(&self, query: &str) -> Result<Markup, String> {
+    async fn preview(&self, query: &str) -> Result<Html, String> {
         let swarm = self.fresh_state().await.swarm;
         let verb = Verb::from_query(query)?;
         let plan_and_action = async {
@@ -301,6 +301,6 @@ fn text(status: StatusCode, message: &str) -> Response {
 }
 
 /// Templates only escape markup, so this escapes control characters and bidirectional marks.
-fn html(status: StatusCode, markup: &Markup) -> Response {
-    with_body(head(status, "text/html"), escape::text(&markup.0).into_owned())
+fn html(status: StatusCode, markup: &Html) -> Response {
+    with_body(head(status, "text/html"), escape::text(&markup.clone().into_string()).into_owned())
 }

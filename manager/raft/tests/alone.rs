@@ -447,7 +447,7 @@ fn child_process_that_writes_until_killed() {
         let found = numbers.all();
         assert_eq!(found, (0..found.len() as u64).collect::<Vec<_>>(), "the numbers have no gap");
         report("found", found.len() as u64);
-        for number in found.len() as u64.. {
+        for number in found.len() as u64..u64::MAX {
             let mut data = encode_number(number);
             // Some entries are too large for one record of the log.
             data.resize(if number % 10 == 0 { 20_000 } else { 500 }, 0);

@@ -37,12 +37,12 @@ fn proposals_to_any_member_are_replicated() {
     run(async {
         let group = Group::new(3).await;
         let leader = group.wait_for_leader().await;
-        for position in 0..3 {
-            let response = group.nodes[position].propose(&format!("from {position}")).await;
+        for (position, node) in group.nodes.iter().enumerate() {
+            let response = node.propose(&format!("from {position}")).await;
             // The journal responds with the number of the command and its text.
             assert_eq!(response, format!("{}. from {position}", position + 1));
             // When `propose` returns, even a follower has applied the entry.
-            assert_eq!(group.nodes[position].journal.len(), position + 1);
+            assert_eq!(node.journal.len(), position + 1);
         }
         assert_eq!(group.wait_converged(3).await, ["from 0", "from 1", "from 2"]);
         let status = group.nodes[leader].status();

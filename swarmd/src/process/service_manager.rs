@@ -4,8 +4,7 @@ use sd_notify::NotifyState;
 
 /// Notifies systemd. Does nothing under another service manager.
 pub fn notify(state: NotifyState<'_>) {
-    let unset_env = false;
-    if let Err(error) = sd_notify::notify(unset_env, &[state]) {
+    if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "failed to notify systemd");
     }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use manager::ManagerMonitor;
@@ -60,12 +59,8 @@ pub(crate) async fn run(
     agent_activity: Activity,
     manager: Arc<ArcSwapOption<ManagerMonitor>>,
 ) {
-    let mut limit_us = 0;
-    let unset_env = false;
-    if !sd_notify::watchdog_enabled(unset_env, &mut limit_us) {
-        return std::future::pending().await;
-    }
-    let mut interval = tokio::time::interval(Duration::from_micros(limit_us) / TICKS_PER_LIMIT);
+    let Some(limit) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
+    let mut interval = tokio::time::interval(limit / TICKS_PER_LIMIT);
     // Ticks in quick succession after a pause would leave the loops no time to continue.
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut detector = HangDetector::default();

@@ -61,12 +61,14 @@ pub(crate) fn pipe(
     let key = PrivateKeyDer::Pkcs8(signing_key.serialize_der().into());
     let mut roots = RootCertStore::empty();
     roots.add(cert.der().clone())?;
+    #[expect(deprecated, reason = "a test takes the only provider that is compiled in")]
     let mut server = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(vec![cert.der().clone()], key)?;
     // The client never reads, and closing with unread session tickets would reset the connection.
     server.send_tls13_tickets = 0;
     let server = Arc::new(server);
+    #[expect(deprecated, reason = "a test takes the only provider that is compiled in")]
     let client =
         Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth());
 

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -89,7 +88,8 @@ impl Tls {
 
     /// The rustls configuration for a server with these certificates.
     pub fn config(&self) -> io::Result<Arc<ServerConfig>> {
-        let provider = Arc::new(default_provider());
+        #[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(invalid)?;

@@ -1,7 +1,5 @@
 //! The registry as clients see it, with plain HTTP requests.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot continue should stop")]
-
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};

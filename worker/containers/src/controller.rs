@@ -16,7 +16,7 @@
 mod creation;
 mod outcome;
 
-use std::convert::{Infallible, identity};
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -408,12 +408,12 @@ impl Inner {
 
     /// Attaches a running container to the current networks of its task, with retries. It then
     /// idles, because the agent calls `wait` again after each change of the task.
-    async fn connect_networks(&self, container: &Container) -> Infallible {
+    async fn connect_networks(&self, container: &Container) -> ! {
         let task = self.task();
         let mut last_error = None;
         loop {
             match self.shared.adjust_networks(&task, container).await {
-                Ok(()) => return std::future::pending().await,
+                Ok(()) => std::future::pending::<!>().await,
                 Err(error) => {
                     let text = error.to_string();
                     if last_error.as_ref() != Some(&text) {
@@ -545,9 +545,9 @@ impl Inner {
 
     /// Reports processes that the kernel kills for lack of memory while the container of a service
     /// continues.
-    async fn watch_memory(&self, container: &Container) -> Infallible {
+    async fn watch_memory(&self, container: &Container) -> ! {
         if self.local.is_some() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let mut kills = container.oom_kills().await;
         // Skips kills before this call, because an earlier call or daemon may have reported them.

@@ -5,7 +5,6 @@
 //! Without this wait, clients would reach tasks whose program has not opened its sockets yet.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -191,13 +190,13 @@ impl Ports {
     }
 
     /// Sets `problem` as long as a running container listens on none of its published ports.
-    pub(crate) async fn watch(&self, pid: i32, problem: &Problem) -> Infallible {
+    pub(crate) async fn watch(&self, pid: i32, problem: &Problem) -> ! {
         let mut sockets = Sockets::of(pid);
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
             if !self.listens_on_no_published_port(&mut sockets).await {
                 problem.clear();
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             problem.set(not_listening_message(&self.awaited));
         }

@@ -18,7 +18,6 @@
 //! stop or removal. A new daemon *adopts* a container that still runs: it supervises it again.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -162,11 +161,11 @@ impl LocalContainers {
     }
 
     /// Reports OOM kills of processes in the container for as long as it runs.
-    async fn report_oom_kills(&self, entry: &Entry, is_adopted: bool) -> Infallible {
+    async fn report_oom_kills(&self, entry: &Entry, is_adopted: bool) -> ! {
         let runtime = self.shared.executor.runtime();
         let id = entry.get().id;
         let Ok(Some(handle)) = runtime.attach(id.as_str()).await else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         };
         let mark_oom = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
         let mut kills = handle.oom_kills().await;

@@ -68,7 +68,6 @@ const HELPER_OOM_SCORE: &str = "1000";
 pub const REMOVE: &str = "--remove";
 
 /// Removes the directory of a container. A hostile tree then cannot crash the daemon.
-#[must_use]
 pub fn remove(dir: &Path) -> ExitCode {
     to_exit_code(files::remove_tree(dir))
 }
@@ -84,7 +83,6 @@ pub const CHECK_USER_NAMESPACES: &str = "--check-user-namespaces";
 
 /// Mounts a layer in a user namespace with the host IDs `ids` (`START:COUNT`), as a container
 /// would. `dir` is an empty directory on the file system of the containers.
-#[must_use]
 pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
     let checked = ids
         .parse()
@@ -98,7 +96,6 @@ pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
 pub const FILES: &str = "--files";
 
 /// Reads or writes the files of the container in `dir`.
-#[must_use]
 pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
     set_oom_score(HELPER_OOM_SCORE);
     let entered = enter_dir(dir).map_err(|errno| FileError::from(std::io::Error::from(errno)));

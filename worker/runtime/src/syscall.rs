@@ -365,8 +365,8 @@ pub(crate) fn loopback_up() -> rustix::io::Result<()> {
     unsafe {
         let mut request: libc::ifreq = std::mem::zeroed();
         // The name is `lo`. `c_char` is signed on x86 and unsigned on ARM.
-        request.ifr_name[0] = libc::c_char::from_ne_bytes([b'l']);
-        request.ifr_name[1] = libc::c_char::from_ne_bytes([b'o']);
+        request.ifr_name[0] = libc::c_char::from_ne_bytes(*b"l");
+        request.ifr_name[1] = libc::c_char::from_ne_bytes(*b"o");
         check(libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS, &raw mut request).into())?;
         request.ifr_ifru.ifru_flags |= libc::IFF_UP as i16;
         check(libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS, &raw const request).into())?;

@@ -68,7 +68,7 @@ fn parse(json: &[u8]) -> Option<SecretBox> {
     let (tag, encrypted) = content.split_first_chunk()?;
     let log_n = n.ilog2().try_into().ok()?;
     Some(SecretBox {
-        params: scrypt::Params::new(log_n, r, p, KEY_BYTES).ok()?,
+        params: scrypt::Params::new(log_n, r, p).ok()?,
         salt: decode_base64(&kdf["salt"])?,
         nonce: decode_base64(&cipher["nonce"])?.try_into().ok()?,
         tag: *tag,

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use oci::Digest;
-use pkcs8::EncryptedPrivateKeyInfo;
+use pkcs8::EncryptedPrivateKeyInfoRef;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
 use types::image::Reference;
@@ -60,7 +60,7 @@ impl KeyFile {
         match self.format {
             Format::Pkcs8 => PrivateKey::from_pkcs8(&self.content),
             Format::EncryptedPkcs8 => {
-                let info = EncryptedPrivateKeyInfo::try_from(&self.content[..])
+                let info = EncryptedPrivateKeyInfoRef::try_from(&self.content[..])
                     .map_err(|_| KeyError::Unsupported)?;
                 let plain = info.decrypt(password).map_err(|_| KeyError::WrongPassword)?;
                 PrivateKey::from_pkcs8(plain.as_bytes())

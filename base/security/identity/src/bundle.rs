@@ -102,6 +102,7 @@ impl RootBundle {
 
 /// The only crypto provider in use. The process-wide default is not changed.
 #[must_use]
+#[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

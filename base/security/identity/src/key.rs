@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use pkcs8::der::asn1::OctetStringRef;
 use pkcs8::der::{AnyRef, Encode as _};
-use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfo};
+use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfoRef};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PublicKeyData, SigningKey};
 use zeroize::{Zeroize, Zeroizing};
 
@@ -66,7 +67,8 @@ impl PrivateKey {
         parameters: AnyRef<'_>,
     ) -> Result<Self, Error> {
         let algorithm = AlgorithmIdentifierRef { oid, parameters: Some(parameters) };
-        let wrapped = PrivateKeyInfo::new(algorithm, der);
+        let wrapped =
+            PrivateKeyInfoRef::new(algorithm, OctetStringRef::new(der).map_err(unreadable)?);
         Self::from_der(&Zeroizing::new(wrapped.to_der().map_err(unreadable)?))
     }
 
@@ -144,8 +146,9 @@ mod tests {
         let curve = pem::encode(&pem::Pem::new("EC PARAMETERS", P256.to_der().unwrap()));
         for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384] {
             let pair = KeyPair::generate_for(algorithm).unwrap();
-            let wrapped = PrivateKeyInfo::try_from(pair.serialized_der()).unwrap();
-            let traditional = pem::encode(&pem::Pem::new(EC_KEY_TAG, wrapped.private_key));
+            let wrapped = PrivateKeyInfoRef::try_from(pair.serialized_der()).unwrap();
+            let traditional =
+                pem::encode(&pem::Pem::new(EC_KEY_TAG, wrapped.private_key.as_bytes()));
             for text in [format!("{curve}{traditional}"), traditional] {
                 let key = PrivateKey::from_pem(&text).unwrap();
                 assert_eq!(key.public_key_bits(), pair.der_bytes());

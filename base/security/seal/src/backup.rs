@@ -22,9 +22,9 @@ mod images;
 
 use std::io::Read;
 
+use aead_stream::{DecryptorBE32, EncryptorBE32};
 use chacha20poly1305::XChaCha20Poly1305;
 use chacha20poly1305::aead::Payload;
-use chacha20poly1305::aead::stream::{DecryptorBE32, EncryptorBE32};
 use zeroize::Zeroizing;
 
 pub use header::Header;
@@ -112,8 +112,8 @@ fn encrypt_with_cost(
 fn encrypt_content(header: &Header, keys: &header::Keys, content: &[u8]) -> Result<Vec<u8>, Error> {
     let encoded_header = header.encode();
     let mut cipher = EncryptorBE32::<XChaCha20Poly1305>::new(
-        keys.cipher_key.as_slice().into(),
-        header.nonce_prefix.as_slice().into(),
+        (&*keys.cipher_key).into(),
+        &header.nonce_prefix.into(),
     );
     let chunk_count = count_chunks(content.len());
     let mut file =
@@ -180,8 +180,8 @@ pub fn open<R: Read>(mut file: R, passphrase: &[u8]) -> Result<Opened<R>, Error>
         return Err(Error::Damaged("it is longer than expected"));
     }
     let mut cipher = DecryptorBE32::<XChaCha20Poly1305>::new(
-        keys.cipher_key.as_slice().into(),
-        header.nonce_prefix.as_slice().into(),
+        (&*keys.cipher_key).into(),
+        &header.nonce_prefix.into(),
     );
     let payload = |msg| Payload { msg, aad: &encoded_header };
     let damaged = |_| Error::Damaged("decryption failed");

@@ -1,7 +1,7 @@
 //! XChaCha20-Poly1305 for callers that store nonce and tag themselves, instead of using the
 //! envelopes of [`crate::StoreKey`] or [`crate::SealKey`], which contain them.
 
-use chacha20poly1305::{AeadInPlace as _, KeyInit as _, XChaCha20Poly1305};
+use chacha20poly1305::{AeadInOut as _, KeyInit as _, XChaCha20Poly1305};
 
 use crate::{Error, KEY_LEN, NONCE_LEN, TAG_LEN};
 
@@ -28,7 +28,7 @@ impl Cipher {
         content: &mut [u8],
     ) -> Result<[u8; TAG_LEN], Error> {
         self.0
-            .encrypt_in_place_detached(nonce.into(), context, content)
+            .encrypt_inout_detached(nonce.into(), context, content.into())
             .map(Into::into)
             .map_err(|_| Error::Unopened)
     }
@@ -42,7 +42,7 @@ impl Cipher {
         tag: &[u8; TAG_LEN],
     ) -> Result<(), Error> {
         self.0
-            .decrypt_in_place_detached(nonce.into(), context, content, tag.into())
+            .decrypt_inout_detached(nonce.into(), context, content.into(), tag.into())
             .map_err(|_| Error::Unopened)
     }
 }

@@ -1,6 +1,6 @@
 //! The passwords of the repositories of scheduled backups.
 
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 /// The hexadecimal HMAC-SHA256 of a repository's name. A node that knows the password of one
@@ -8,7 +8,7 @@ use sha2::Sha256;
 #[must_use]
 pub fn repository_password(key: &[u8], name: &str) -> String {
     let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    format!("{:x}", mac.chain_update(name).finalize().into_bytes())
+    hex::encode(mac.chain_update(name).finalize().into_bytes())
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub fn config(
     client_certificate: Option<Arc<SingleCertAndKey>>,
     skip_verify: bool,
 ) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let verifier = Verifier {
         algorithms: provider.signature_verification_algorithms,
         trusted: if skip_verify { None } else { Some(trusted) },
@@ -64,4 +64,9 @@ pub fn config(
         Some(certificate) => builder.with_client_cert_resolver(certificate),
         None => builder.with_no_client_auth(),
     })
+}
+
+#[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -1,6 +1,6 @@
 //! Charts of the load: since the command has started, or in a period that the nodes have recorded.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use syntax::human;
 use types::Timestamp;
 use types::resources::Limits;
@@ -49,15 +49,15 @@ const REQUESTS: Chart = Chart {
 const ERRORS: Chart =
     Chart { title: "Errors (5xx)", value: |load| load.errors_per_second, ..REQUESTS };
 
-pub(super) fn resources(view: &View<'_>) -> Markup {
+pub(super) fn resources(view: &View<'_>) -> Html {
     charts(view, &[])
 }
 
-pub(super) fn resources_and_requests(view: &View<'_>) -> Markup {
+pub(super) fn resources_and_requests(view: &View<'_>) -> Html {
     charts(view, &[REQUESTS, ERRORS])
 }
 
-fn charts(view: &View<'_>, others: &[Chart]) -> Markup {
+fn charts(view: &View<'_>, others: &[Chart]) -> Html {
     let machine = machine(view);
     let cpu_limit = match machine {
         Some(machine) => Some(machine.total_milli_cpus as f64 / 1e3),
@@ -89,7 +89,7 @@ fn machine(view: &View<'_>) -> Option<MachineUsage> {
 }
 
 /// The links that select the period; `None` if nodes record nothing about the object of the page.
-fn periods(view: &View<'_>) -> Option<Markup> {
+fn periods(view: &View<'_>) -> Option<Html> {
     let address = match view.page {
         Page::Service(name, _) => object_url("services", name),
         Page::Stack(name, _) => object_url("stacks", name),
@@ -109,7 +109,7 @@ fn periods(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-fn note_on_present(view: &View<'_>) -> Markup {
+fn note_on_present(view: &View<'_>) -> Html {
     let nodes = view.measured_nodes();
     let problem =
         view.meter.problems.iter().find(|(node, _)| nodes.is_empty() || nodes.contains(node));
@@ -124,7 +124,7 @@ fn note_on_present(view: &View<'_>) -> Markup {
     }
 }
 
-fn note_on_past(view: &View<'_>) -> Markup {
+fn note_on_past(view: &View<'_>) -> Html {
     let read = view.recording_nodes();
     let concerned = view.swarm.nodes_by_name().into_iter().filter(|entry| match view.page {
         Page::Node(id) => entry.node.id == *id,
@@ -162,7 +162,7 @@ fn runs<'a>(
 }
 
 impl Chart {
-    fn render(&self, view: &View<'_>, limit: Option<f64>) -> Markup {
+    fn render(&self, view: &View<'_>, limit: Option<f64>) -> Html {
         let Self { title, value, format, scale_min } = self;
         let history = view.meter.histories.get(&view.page.subject());
         let latest = history.and_then(|history| history.latest(view.now));
@@ -220,9 +220,9 @@ impl Chart {
 }
 
 /// A line through these points, and the area below it.
-fn area(points: &[(f64, f64)]) -> Markup {
+fn area(points: &[(f64, f64)]) -> Html {
     let (Some(&(left, first_y)), Some(&(last_x, _))) = (points.first(), points.last()) else {
-        return Markup::default();
+        return Html::default();
     };
     // A single point is widened, because it would be invisible.
     let extension = (points.len() == 1).then_some((left + 1.0, first_y));

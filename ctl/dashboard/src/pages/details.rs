@@ -1,6 +1,6 @@
 //! The pages of one stack, service or node.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::{NodeView, ServiceView};
 use syntax::human;
 use types::deployment::Outcome;
@@ -17,7 +17,7 @@ use crate::parts::{
 };
 use crate::view::View;
 
-pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
+pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Html> {
     // A stack without services does not exist.
     if view.services().is_empty() {
         return None;
@@ -34,7 +34,7 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
     })
 }
 
-pub(super) fn service(view: &View<'_>, service_view: &ServiceView, tab: Tab) -> Markup {
+pub(super) fn service(view: &View<'_>, service_view: &ServiceView, tab: Tab) -> Html {
     let service = &service_view.service;
     let spec = &service.spec;
     let name = service_view.name();
@@ -74,7 +74,7 @@ pub(super) fn service(view: &View<'_>, service_view: &ServiceView, tab: Tab) -> 
             @if service.previous_spec.is_some() && !is_updating { (releases::rollback_button(view, spec)) }
         }
         (details)
-        (tabs(view, "services", name, Verb::RollBack, tab, &Markup::default()))
+        (tabs(view, "services", name, Verb::RollBack, tab, &Html::default()))
     }
 }
 
@@ -86,8 +86,8 @@ fn tabs(
     name: &str,
     rollback: Verb,
     tab: Tab,
-    above_tasks: &Markup,
-) -> Markup {
+    above_tasks: &Html,
+) -> Html {
     let services = view.services();
     let has_routes = services.iter().any(|service| service.service.spec.has_routes());
     let links = [
@@ -121,7 +121,7 @@ fn tabs(
     }
 }
 
-fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
+fn history(view: &View<'_>, name: &str, rollback: Verb) -> Html {
     let newest_first = view.feeds.history.iter().flatten().rev();
     html! {
         @for (newer_count, record) in newest_first.enumerate() {
@@ -151,7 +151,7 @@ fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
     }
 }
 
-pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Markup {
+pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Html {
     let node = &node_view.node;
     let name = node.hostname();
     let description = node.description.clone().unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use proto::daemon::ImageSummary;
 use syntax::human;
 use types::id::short_id;
@@ -40,7 +40,7 @@ fn by_name<'a>(view: &View<'a>) -> BTreeMap<&'a str, Named<'a>> {
     images
 }
 
-pub(super) fn list(view: &View<'_>) -> Option<Markup> {
+pub(super) fn list(view: &View<'_>) -> Option<Html> {
     let shown = by_name(view).into_iter().filter(|(name, _)| view.feeds.matches([*name]));
     table(&["Name", "Size", "Created", "Nodes", "Used by"], shown, |(name, image)| {
         let first = image.copies.values().next();
@@ -54,7 +54,7 @@ pub(super) fn list(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-pub(super) fn page(view: &View<'_>, name: &str) -> Option<Markup> {
+pub(super) fn page(view: &View<'_>, name: &str) -> Option<Html> {
     let Some(image) = by_name(view).remove(name) else {
         // Until the feed has delivered the images, only the heading is shown.
         return view.feeds.images.is_empty().then(|| html! { header { h1 { (name) } } });

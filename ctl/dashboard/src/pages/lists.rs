@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::{NodeView, ServiceView, Snapshot};
 use syntax::human;
 use types::backup::BackupState;
@@ -27,7 +27,7 @@ fn selected_services<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceVie
     })
 }
 
-pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
+pub(super) fn stacks(view: &View<'_>) -> Option<Html> {
     let mut stacks = BTreeMap::<_, Vec<_>>::new();
     for service in &view.swarm.services {
         if let Some(name) = service.stack().filter(|stack| view.feeds.matches([*stack])) {
@@ -56,14 +56,14 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
 }
 
 /// The routes and published ports at which clients reach the service.
-pub(super) fn endpoints(swarm: &Snapshot, service: &ServiceView) -> Markup {
+pub(super) fn endpoints(swarm: &Snapshot, service: &ServiceView) -> Html {
     html! {
         @for route in service.service.spec.routes().iter() { (site_link(swarm, route)) " " }
         @for port in service.ports() { span { (port) } " " }
     }
 }
 
-pub(super) fn services(view: &View<'_>) -> Option<Markup> {
+pub(super) fn services(view: &View<'_>) -> Option<Html> {
     let services = selected_services(view).filter(|service| service.job.is_none());
     table(&["Name", "Tasks", "Image", "Reached at", "Changed"], services, |entry| {
         html! { tr #(entry.service.id) {
@@ -76,7 +76,7 @@ pub(super) fn services(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
+pub(super) fn jobs(view: &View<'_>) -> Option<Html> {
     let jobs = selected_services(view).filter_map(|service| Some((service, service.job.as_ref()?)));
     table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(entry, job)| {
         let last_run = entry.service.job_status.filter(|_| !entry.service.awaits_first_run());
@@ -92,7 +92,7 @@ pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
+pub(super) fn tasks(view: &View<'_>) -> Option<Html> {
     let swarm = view.swarm;
     let mut tasks = view.tasks();
     tasks.retain(|task| {
@@ -120,7 +120,7 @@ pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-fn task_table(view: &View<'_>, tasks: Vec<&Task>) -> Option<Markup> {
+fn task_table(view: &View<'_>, tasks: Vec<&Task>) -> Option<Html> {
     let swarm = view.swarm;
     table(&["Name", "State", "Node", "Image", "Since", ""], tasks, |task| {
         let (tone, state) = states::task(swarm, task);
@@ -141,7 +141,7 @@ fn task_table(view: &View<'_>, tasks: Vec<&Task>) -> Option<Markup> {
     })
 }
 
-pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
+pub(super) fn nodes(view: &View<'_>) -> Option<Html> {
     let mut tasks_per_node = HashMap::<_, usize>::new();
     for task in view.swarm.tasks.iter().filter(|task| view.swarm.is_running(task)) {
         *tasks_per_node.entry(task.node_id).or_default() += 1;
@@ -183,7 +183,7 @@ fn certificate_tone(status: &RouteStatus, now: Timestamp) -> Tone {
     if has_problem || was_issued { Tone::Bad } else { Tone::Busy }
 }
 
-pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
+pub(super) fn routes(view: &View<'_>) -> Option<Html> {
     let routes = view.swarm.routes.iter().filter(|route| {
         view.shows(&[&route.status.route.name(), &route.status.service], &Labels::new())
     });
@@ -209,7 +209,7 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
 }
 
 /// The last backups of the services of the page.
-pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
+pub(super) fn backups(view: &View<'_>) -> Option<Html> {
     let services = view.services();
     let is_shown = |name: &str| services.iter().any(|service| service.name() == name);
     let backups = view.swarm.backups.iter().filter(|backup| is_shown(&backup.service));
@@ -232,11 +232,11 @@ pub(super) fn backups(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-pub(super) fn secrets(view: &View<'_>) -> Option<Markup> {
+pub(super) fn secrets(view: &View<'_>) -> Option<Html> {
     contents(view, &view.swarm.secrets, Verb::UpdateSecret)
 }
 
-pub(super) fn configs(view: &View<'_>) -> Option<Markup> {
+pub(super) fn configs(view: &View<'_>) -> Option<Html> {
     contents(view, &view.swarm.configs, Verb::UpdateConfig)
 }
 
@@ -245,7 +245,7 @@ fn contents<Id: Copy + ToString + Into<ContentId>>(
     view: &View<'_>,
     all: &[Content<Id>],
     verb: Verb,
-) -> Option<Markup> {
+) -> Option<Html> {
     let shown = all.iter().filter(|content| {
         view.shows(&[&content.spec.name, &content.id.to_string()], &content.spec.labels)
     });

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use proto::local::{Container, State};
 use types::volume_view::{VolumeState, VolumeView};
 use types::{Node, Timestamp};
@@ -13,7 +13,7 @@ use super::{charts, streams};
 use crate::parts::{Tone, ago, badge, facts, image, labels, link, node_link, table, terminal_link};
 use crate::view::View;
 
-fn state_badge(container: &Container) -> Markup {
+fn state_badge(container: &Container) -> Html {
     match (container.state(), container.health.as_str()) {
         (State::Running, "unhealthy") => badge(Tone::Bad, "unhealthy"),
         (State::Running, "starting") => badge(Tone::Busy, "starting"),
@@ -37,7 +37,7 @@ fn ports(container: &Container) -> String {
     Vec::from_iter(ports).join(", ")
 }
 
-pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
+pub(super) fn containers(view: &View<'_>) -> Option<Html> {
     let swarm = view.swarm;
     let all =
         view.feeds.machines.iter().flat_map(|(node, machine)| {
@@ -67,7 +67,7 @@ pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
+pub(super) fn container(view: &View<'_>, name: &str) -> Option<Html> {
     // Until the feed has delivered the containers, only the heading is shown.
     let Some(machine) = view.feeds.machines.get(&None) else {
         return Some(html! { header { h1 { (name) } } });
@@ -90,11 +90,11 @@ pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
     })
 }
 
-pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
+pub(super) fn volumes(view: &View<'_>) -> Option<Html> {
     if view.swarm.is_swarm() { swarm_volumes(view) } else { machine_volumes(view) }
 }
 
-fn machine_volumes(view: &View<'_>) -> Option<Markup> {
+fn machine_volumes(view: &View<'_>) -> Option<Html> {
     let machine = view.feeds.machines.get(&None)?;
     let shown = machine.volumes.iter().filter(|volume| view.shows(&[&volume.name], &volume.labels));
     table(&["Name", "Driver", "Used by", "Created"], shown, |volume| {
@@ -107,7 +107,7 @@ fn machine_volumes(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-fn swarm_volumes(view: &View<'_>) -> Option<Markup> {
+fn swarm_volumes(view: &View<'_>) -> Option<Html> {
     let swarm = view.swarm;
     let Some(volumes) = &swarm.volumes else {
         return Some(html! { p.note { "A deployer cannot see the volumes of the swarm." } });
@@ -133,7 +133,7 @@ fn swarm_volumes(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-fn volume_badge(volume: &VolumeView, node: Option<&Node>) -> Markup {
+fn volume_badge(volume: &VolumeView, node: Option<&Node>) -> Html {
     let is_used = volume.owners.iter().any(|owner| !owner.slots.is_empty());
     let tone = match volume.state {
         _ if report::volumes::is_unreachable(volume, node) => Tone::Bad,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use types::Network;
 
 use super::states;
@@ -20,7 +20,7 @@ fn options(Network { spec, .. }: &Network) -> String {
     set.map(|(name, _)| name).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn list(view: &View<'_>) -> Option<Markup> {
+pub(super) fn list(view: &View<'_>) -> Option<Html> {
     let networks = view.swarm.networks.iter().filter(|network| {
         view.shows(&[&network.spec.name, &network.id.to_string()], &network.spec.labels)
     });
@@ -39,7 +39,7 @@ pub(super) fn list(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-pub(super) fn page(view: &View<'_>, name: &str) -> Option<Markup> {
+pub(super) fn page(view: &View<'_>, name: &str) -> Option<Html> {
     let swarm = view.swarm;
     let network = swarm.networks.iter().find(|network| network.spec.name == name)?;
     let details = facts(&[

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::{NodeView, Problem, Subject};
 use syntax::human;
 use types::Task;
@@ -28,7 +28,7 @@ const NAMED_TILES_MAX: usize = 24;
 
 const NANO_CPUS_PER_CPU: f64 = 1e9;
 
-pub(super) fn page(view: &View<'_>) -> Markup {
+pub(super) fn page(view: &View<'_>) -> Html {
     let swarm = view.swarm;
     if !swarm.is_swarm() {
         return html! {
@@ -82,7 +82,7 @@ fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (Subject, Findi
 }
 
 /// The problems of the objects with the selected names, with one card for each cause.
-pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&Subject) -> bool) -> Markup {
+pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&Subject) -> bool) -> Html {
     let found = all_findings(view).filter(|(name, _)| is_selected(name));
     let problems = report::problems(found.collect());
     html! {
@@ -98,7 +98,7 @@ pub(super) fn findings(view: &View<'_>, is_selected: impl Fn(&Subject) -> bool) 
 fn problem_card(
     view: &View<'_>,
     Problem { subjects, finding, consequences }: &Problem<'_>,
-) -> Markup {
+) -> Html {
     html! {
         .card.finding {
             @if finding.is_error { (badge(Tone::Bad, "error")) }
@@ -131,7 +131,7 @@ fn problem_card(
 
 /// Renders the remedy of a problem. Commands for objects of the swarm get the flag that selects
 /// this daemon. Other commands stay unchanged, because they can be meant for another machine.
-fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
+fn remedy(view: &View<'_>, finding: &Finding) -> Html {
     prose_with(&finding.remedy, |line| {
         match line.strip_prefix("swarmctl ").and_then(|arguments| arguments.split_once(' ')) {
             Some((object, rest)) if SWARM_OBJECTS.contains(&object) => {
@@ -143,7 +143,7 @@ fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
 }
 
 /// The name of the object that has a problem, as a link if it is a node or service.
-fn subject(view: &View<'_>, subject: &Subject) -> Markup {
+fn subject(view: &View<'_>, subject: &Subject) -> Html {
     let linked = match subject {
         Subject::Node(name) => {
             let node = view.swarm.nodes.values().find(|node| node.node.hostname() == *name);
@@ -156,7 +156,7 @@ fn subject(view: &View<'_>, subject: &Subject) -> Markup {
 }
 
 /// Shows whether all is well, and when the expensive checks of the machines last ran.
-fn check_status(view: &View<'_>) -> Markup {
+fn check_status(view: &View<'_>) -> Html {
     let is_fine = all_findings(view).next().is_none() && view.banner.is_none();
     html! {
         .line.card[is_fine] {
@@ -177,7 +177,7 @@ fn check_status(view: &View<'_>) -> Markup {
     }
 }
 
-fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
+fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Html {
     let description = node.node.description.as_ref();
     let total = description.map(|machine| machine.resources.clone()).unwrap_or_default();
     let reservations = || tasks.iter().map(|task| &task.spec.resources.reservations);
@@ -229,7 +229,7 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
 
 /// One tile for each task. The tab key skips them, because the page of the node lists the same
 /// tasks.
-fn tiles(view: &View<'_>, tasks: &[&Task]) -> Markup {
+fn tiles(view: &View<'_>, tasks: &[&Task]) -> Html {
     let has_names = !view.has_many_nodes() && tasks.len() <= NAMED_TILES_MAX;
     html! {
         .tiles {

@@ -1,7 +1,7 @@
 //! The card of an update in progress. In a *trial*, which is a canary or blue-green update, the new
 //! tasks (candidates) share the traffic with the stable ones.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::ServiceView;
 use report::trials::COMPARED_TIME;
 use syntax::human;
@@ -14,13 +14,13 @@ use crate::parts::{Tone, action_button, badge, button, link, prose, table};
 use crate::view::View;
 
 /// The cards of the services of the page; `None` if none is being updated.
-pub(super) fn cards(view: &View<'_>) -> Option<Markup> {
+pub(super) fn cards(view: &View<'_>) -> Option<Html> {
     let cards: Vec<_> =
         view.services().into_iter().filter_map(|service| card(view, service)).collect();
     (!cards.is_empty()).then(|| html! { @for card in cards { (card) } })
 }
 
-fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
+fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Html> {
     let state = states::update(service_view)?;
     let name = service_view.name();
     let service = &service_view.service;
@@ -57,7 +57,7 @@ fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Markup> {
 }
 
 /// The service of an application rolls back with its stack.
-pub(super) fn rollback_button(view: &View<'_>, spec: &ServiceSpec) -> Markup {
+pub(super) fn rollback_button(view: &View<'_>, spec: &ServiceSpec) -> Html {
     match spec.application() {
         Some(stack) => button(view.swarm, Verb::RollBackStack, stack),
         None => button(view.swarm, Verb::RollBack, &spec.name),
@@ -68,7 +68,7 @@ fn share(percent: u8) -> String {
     human::percent(f64::from(percent) / 100.0)
 }
 
-fn steps(ServiceView { service, .. }: &ServiceView, trial: Trial) -> Markup {
+fn steps(ServiceView { service, .. }: &ServiceView, trial: Trial) -> Html {
     html! {
         p.line {
             "Steps"
@@ -89,7 +89,7 @@ fn steps(ServiceView { service, .. }: &ServiceView, trial: Trial) -> Markup {
 }
 
 /// One row for each version, with the requests that the proxies have counted in the present step.
-fn comparison(view: &View<'_>, ServiceView { service, .. }: &ServiceView, trial: Trial) -> Markup {
+fn comparison(view: &View<'_>, ServiceView { service, .. }: &ServiceView, trial: Trial) -> Html {
     let traffic = view.meter.trials.traffic(service.id);
     let has_routes = service.spec.has_routes();
     let stable_spec = service.previous_spec.as_ref().unwrap_or(&service.spec);

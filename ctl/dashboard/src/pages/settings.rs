@@ -1,6 +1,6 @@
 //! The settings of a service, with the keys of compose files.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::ServiceView;
 use report::changes::Change;
 
@@ -8,7 +8,7 @@ use crate::action::{Action, Verb};
 use crate::parts::{MASK, action_button, table};
 use crate::view::View;
 
-pub(super) fn page(view: &View<'_>, service: &ServiceView) -> Markup {
+pub(super) fn page(view: &View<'_>, service: &ServiceView) -> Html {
     let spec = &service.service.spec;
     let button = |verb: Verb, values: Vec<String>, label: &str| {
         let action = Action { verb, name: spec.name.clone(), number: None, values };

@@ -1,6 +1,6 @@
 //! Names, roles and states of tasks, nodes and services. Most states are rendered as badges.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::{NodeView, ServiceView, Snapshot};
 use types::finding::Check;
 use types::node::{Availability, NodeState};
@@ -56,7 +56,7 @@ pub(super) fn task_name(swarm: &Snapshot, task: &Task) -> String {
     report::tasks::name(swarm.service(&task.service_name).map(|view| &view.service), task)
 }
 
-pub(super) fn node(view: &NodeView) -> Markup {
+pub(super) fn node(view: &NodeView) -> Html {
     let state = view.node.status.state;
     let availability = view.node.spec.availability;
     let tone = match state {
@@ -96,7 +96,7 @@ fn badge_of<'a>(
     services: impl IntoIterator<Item = &'a str>,
     tone: Tone,
     text: &str,
-) -> Markup {
+) -> Html {
     let troubles = services.into_iter().filter_map(|service| trouble(swarm, service));
     match troubles.max_by_key(|(tone, _)| matches!(tone, Tone::Bad)) {
         Some((worse, word)) if !matches!(tone, Tone::Bad | Tone::Warning) => {
@@ -112,7 +112,7 @@ pub(super) fn replicas<'a>(
     services: impl IntoIterator<Item = &'a str>,
     running: u64,
     desired: u64,
-) -> Markup {
+) -> Html {
     let tone = match (running, desired) {
         (_, 0) => Tone::Quiet,
         (0, _) => Tone::Bad,
@@ -122,7 +122,7 @@ pub(super) fn replicas<'a>(
     badge_of(swarm, services, tone, &format!("{running} of {desired}"))
 }
 
-pub(super) fn service(swarm: &Snapshot, view: &ServiceView) -> Markup {
+pub(super) fn service(swarm: &Snapshot, view: &ServiceView) -> Html {
     let own_badge = |tone, text: &str| badge_of(swarm, [view.name()], tone, text);
     let stable = [view.running, view.desired];
     if let Some(counts) = report::services::trial_counts(&view.service, stable, &swarm.tasks) {
@@ -141,7 +141,7 @@ pub(super) fn service(swarm: &Snapshot, view: &ServiceView) -> Markup {
 }
 
 /// The state of an unfinished update; `None` if there is no update, or if it has completed.
-pub(super) fn update(view: &ServiceView) -> Option<Markup> {
+pub(super) fn update(view: &ServiceView) -> Option<Html> {
     let tone = if view.service.is_paused() { Tone::Bad } else { Tone::Busy };
     Some(badge(tone, &report::services::release(&view.service)?))
 }
@@ -179,7 +179,10 @@ mod tests {
             (Finding::error(Check::Requests, "", ""), Tone::Bad, "1 of 1, requests fail", false),
         ] {
             swarm.findings = vec![(Subject::Service("web".to_owned()), finding)];
-            assert_eq!(service(&swarm, &swarm.services[0]).0, badge(tone, text).0);
+            assert_eq!(
+                service(&swarm, &swarm.services[0]).into_string(),
+                badge(tone, text).into_string()
+            );
             assert_eq!(tile(&swarm, &running).0 == Tone::Good, is_tile_green, "{text}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use proto::logs::LogLine;
 use report::events::Weight;
 use types::{TaskId, Timestamp};
@@ -16,14 +16,14 @@ use crate::view::View;
 const SHOWN_EVENTS_MAX: usize = 200;
 const LAST_LINES: usize = 10;
 
-pub(super) fn filter(view: &View<'_>) -> Markup {
+pub(super) fn filter(view: &View<'_>) -> Html {
     html! {
         input #filter type="search" data-filter value=(view.feeds.filter) placeholder="Filter"
             aria-label="Filter";
     }
 }
 
-pub(super) fn logs(view: &View<'_>) -> Markup {
+pub(super) fn logs(view: &View<'_>) -> Html {
     let tasks: HashMap<_, _> = view.tasks().into_iter().map(|task| (task.id, task)).collect();
     let empty_note =
         if view.feeds.filter.is_empty() { "No lines yet." } else { "No recent line matches." };
@@ -59,7 +59,7 @@ fn removed_origin(view: &View<'_>, line: &LogLine) -> Option<String> {
 }
 
 /// The page of a route; `None` if the host has none.
-pub(super) fn requests(view: &View<'_>, host: &str) -> Option<Markup> {
+pub(super) fn requests(view: &View<'_>, host: &str) -> Option<Html> {
     let route = view.swarm.routes.iter().find(|route| route.status.route.host == host)?;
     Some(html! {
         header { h1 { "Requests to " (host) } (site_link(view.swarm, &route.status.route)) }
@@ -81,7 +81,7 @@ fn without_colors(line: &str) -> String {
 }
 
 /// The table of events; `None` if there are none.
-pub(super) fn events(view: &View<'_>) -> Option<Markup> {
+pub(super) fn events(view: &View<'_>) -> Option<Html> {
     let incidents = view.feeds.events.iter().take(SHOWN_EVENTS_MAX);
     let rows = table(&["Time", "Event", "Node"], incidents, |incident| {
         let event = &incident.last;
@@ -101,7 +101,7 @@ pub(super) fn events(view: &View<'_>) -> Option<Markup> {
 }
 
 /// The end and the last output of the task that explains why a service does not work.
-pub(super) fn last_output(view: &View<'_>) -> Option<Markup> {
+pub(super) fn last_output(view: &View<'_>) -> Option<Html> {
     let task = view.failed_task()?;
     // Until the lines of a new task arrive, those of its predecessor stay.
     let lines = &view.feeds.lines;

@@ -1,6 +1,6 @@
 //! The trash of all nodes, below the table of volumes.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use syntax::human;
 
 use crate::action::Verb;
@@ -8,7 +8,7 @@ use crate::backend::TrashedVolume;
 use crate::parts::{self, ago, button, button_with_number, node_link, table};
 use crate::view::View;
 
-pub(super) fn section(view: &View<'_>) -> Markup {
+pub(super) fn section(view: &View<'_>) -> Html {
     let trash = &view.feeds.trash;
     let shown = trash
         .entries
@@ -24,7 +24,7 @@ pub(super) fn section(view: &View<'_>) -> Markup {
     }
 }
 
-fn row(view: &View<'_>, trashed: &TrashedVolume) -> Markup {
+fn row(view: &View<'_>, trashed: &TrashedVolume) -> Html {
     let swarm = view.swarm;
     let entry = &trashed.entry;
     // A copy of a stack that still exists returns together with its program and its other volumes.

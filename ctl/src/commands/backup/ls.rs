@@ -136,7 +136,7 @@ pub(super) fn pause(view: &BackupView) -> Option<String> {
 fn backup_row(view: &BackupView, now: Timestamp) -> Row {
     let record = &view.record;
     let result = &record.result;
-    let saved_at = Some(result.saved_at).filter(|_| record.has_snapshot());
+    let saved_at = record.has_snapshot().then_some(result.saved_at);
     let [tested_at, checked_at] =
         [record.test.passed_at, result.health.checked_at].map(|time| time.is_set().then_some(time));
     let or_dash = |text: Option<String>| {

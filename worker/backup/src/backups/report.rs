@@ -63,7 +63,7 @@ impl Reporter {
             let delay = if !has_news && limited.is_empty() {
                 None
             } else if Box::pin(self.report(reports, &limited)).await {
-                Some(RENEWAL_PERIOD).filter(|_| !limited.is_empty())
+                (!limited.is_empty()).then_some(RENEWAL_PERIOD)
             } else {
                 Some(RETRY_PAUSE)
             };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use passwords::Users;
 use proxy_client::{Certificate, Keys};
 use rustls::ServerConfig;
-use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::crypto::ring::Ticketer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tls_client::PemFile;
@@ -104,7 +104,9 @@ fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, String> {
 }
 
 pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    #[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(Resolver { state }));

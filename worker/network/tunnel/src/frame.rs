@@ -26,11 +26,11 @@ pub(crate) fn sum(start: u32, bytes: &[u8]) -> u32 {
     let swapped: u64 = words.iter().map(|word| u64::from(u32::from_le_bytes(*word))).sum();
     // Swapping the bytes of the sum equals swapping those of each word (RFC 1071, section 2).
     let mut total = u64::from(start) + u64::from(fold_to_32(swapped).swap_bytes());
-    let mut pairs = rest.chunks_exact(2);
-    for pair in &mut pairs {
-        total += u64::from(u16::from_be_bytes([pair[0], pair[1]]));
+    let (pairs, odd) = rest.as_chunks();
+    for pair in pairs {
+        total += u64::from(u16::from_be_bytes(*pair));
     }
-    if let [last] = pairs.remainder() {
+    if let [last] = odd {
         total += u64::from(*last) << 8;
     }
     fold_to_32(total)

@@ -145,7 +145,7 @@ impl<R: Read> TarReader<R> {
         // A malformed map loses parts here. `Sparse::new` fails if they no longer match the data.
         let numbers = parsed.unwrap_or_default();
         self.check_count(numbers.len() as u64 / 2)?;
-        Ok(numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect())
+        Ok(numbers.as_chunks().0.iter().map(|[offset, size]| (*offset, *size)).collect())
     }
 
     /// The pax format 1.0: lines with the count, and with each offset and size, precede the data.

@@ -5,9 +5,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead as _, Payload};
-use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
+use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305};
 use pkcs8::pkcs5::pbes2;
-use pkcs8::{EncryptedPrivateKeyInfo, PrivateKeyInfo};
+use pkcs8::{EncryptedPrivateKeyInfoRef, PrivateKeyInfoRef};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
@@ -38,9 +38,10 @@ impl KeyFile {
         getrandom::fill(&mut random).map_err(KeyFileError::Random)?;
         let (salt, iv) = random.split_at(16);
         let iv = iv.try_into().expect("half of 32 bytes");
-        let parameters = pbes2::Parameters::pbkdf2_sha256_aes256cbc(PBKDF2_ROUNDS, salt, iv)
-            .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
-        let der = PrivateKeyInfo::try_from(self.der.as_slice())
+        let parameters =
+            pbes2::Parameters::generate_pbkdf2_sha256_aes256cbc(PBKDF2_ROUNDS, salt, iv)
+                .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
+        let der = PrivateKeyInfoRef::try_from(self.der.as_slice())
             .and_then(|info| info.encrypt_with_params(parameters, key.reveal().as_bytes()))
             .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
         let mut locked = Self {
@@ -71,7 +72,7 @@ impl KeyFile {
         let proof = self.header(SEAL_HEADER).ok_or_else(wrong_key)?;
         open(&cipher, &associated_data(SEAL_HEADER, version, &self.der), proof)
             .ok_or_else(wrong_key)?;
-        let der = EncryptedPrivateKeyInfo::try_from(self.der.as_slice())
+        let der = EncryptedPrivateKeyInfoRef::try_from(self.der.as_slice())
             .and_then(|info| info.decrypt(key.reveal().as_bytes()))
             .map_err(|_| wrong_key())?;
         let mut plain = Self {
@@ -100,7 +101,7 @@ fn cipher(key: &UnlockKey) -> XChaCha20Poly1305 {
     hash.update(b"swarm key file headers\0");
     hash.update(key.bytes());
     let derived = Zeroizing::new(<[u8; 32]>::from(hash.finalize()));
-    XChaCha20Poly1305::new(derived.as_slice().into())
+    XChaCha20Poly1305::new((&*derived).into())
 }
 
 /// The data that a header's tag covers: its name, the version of the unlock key, and `der`, which
@@ -117,20 +118,19 @@ fn seal(
     aad: &[u8],
     plain: &[u8],
 ) -> Result<Zeroizing<String>, KeyFileError> {
-    let mut sealed = vec![0; NONCE_BYTES];
-    getrandom::fill(&mut sealed).map_err(KeyFileError::Random)?;
+    let mut nonce = [0; NONCE_BYTES];
+    getrandom::fill(&mut nonce).map_err(KeyFileError::Random)?;
     let payload = Payload { msg: plain, aad };
     let ciphertext = cipher
-        .encrypt(XNonce::from_slice(&sealed), payload)
+        .encrypt(&nonce.into(), payload)
         .map_err(|error| KeyFileError::Encrypt(error.to_string()))?;
-    sealed.extend(ciphertext);
-    Ok(Zeroizing::new(STANDARD.encode(sealed)))
+    Ok(Zeroizing::new(STANDARD.encode([&nonce[..], &ciphertext].concat())))
 }
 
 fn open(cipher: &XChaCha20Poly1305, aad: &[u8], text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let sealed = STANDARD.decode(text).ok()?;
-    let (nonce, msg) = sealed.split_at_checked(NONCE_BYTES)?;
-    cipher.decrypt(XNonce::from_slice(nonce), Payload { msg, aad }).ok().map(Zeroizing::new)
+    let (nonce, msg) = sealed.split_first_chunk::<NONCE_BYTES>()?;
+    cipher.decrypt(nonce.into(), Payload { msg, aad }).ok().map(Zeroizing::new)
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@
 
 use std::io::Read;
 
+use aead_stream::{DecryptorBE32, EncryptorBE32};
 use chacha20poly1305::XChaCha20Poly1305;
 use chacha20poly1305::aead::Payload;
-use chacha20poly1305::aead::stream::{DecryptorBE32, EncryptorBE32};
 
 use super::header::{Header, Keys, NONCE_PREFIX_BYTES};
 use super::{CHUNK_BYTES, Error, TAG_BYTES};
@@ -26,8 +26,8 @@ impl ImageEncryptor {
         let nonce = nonce_prefix(header);
         Self {
             cipher: EncryptorBE32::<XChaCha20Poly1305>::new(
-                keys.cipher_key.as_slice().into(),
-                nonce.as_slice().into(),
+                (&*keys.cipher_key).into(),
+                &nonce.into(),
             ),
             header: header.encode(),
             pending: Vec::new(),
@@ -69,8 +69,8 @@ impl<R: Read> ImageDecryptor<R> {
         Self {
             file,
             cipher: Some(DecryptorBE32::<XChaCha20Poly1305>::new(
-                keys.cipher_key.as_slice().into(),
-                nonce.as_slice().into(),
+                (&*keys.cipher_key).into(),
+                &nonce.into(),
             )),
             header: header.encode(),
         }

@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use rustls::crypto::ring::default_provider;
-
 use super::*;
 use crate::{PemFile, client_certificate};
 
@@ -74,7 +72,7 @@ impl Files {
         let file = PemFile::read(&self.path(trusted)).expect("read");
         file.add_to(&mut certificates).expect("valid certificates");
         let verifier = Verifier {
-            algorithms: default_provider().signature_verification_algorithms,
+            algorithms: crate::provider().signature_verification_algorithms,
             trusted: Some(certificates.into()),
         };
         let server_file = PemFile::read(&self.path(server)).expect("read");

@@ -93,7 +93,7 @@ fn acceptor_with_stolen_certificate() -> TlsAcceptor {
     let own_key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).unwrap();
     let signing_key = rustls::crypto::ring::sign::any_ecdsa_type(&own_key).unwrap();
     let stolen = rustls::sign::CertifiedKey::new(certs, signing_key);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = identity::crypto_provider();
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

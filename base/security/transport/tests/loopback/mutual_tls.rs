@@ -127,7 +127,7 @@ fn copy_root_ca(cluster: &Cluster) -> identity::RootCa {
 /// Presents a certificate, but does not check the cluster ID of the peer.
 async fn lenient_channel(cluster: &Cluster, server: &TestServer) -> tonic::transport::Channel {
     let identity = cluster.manager(2);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = identity::crypto_provider();
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

@@ -60,7 +60,7 @@ impl Propose for InterruptedProposer {
         assert!(write::fits_in_transaction(&actions));
         let decrement = |count: usize| count.checked_sub(1);
         self.transactions_left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement)
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, decrement)
             .map_err(|_| ProposeError::NoLeader)?;
         self.inner.propose(actions).await
     }

@@ -123,6 +123,7 @@ fn send(lab: &Lab, proxy: Proxy, wire: &Case<'_>) -> Result<Message> {
             Ok(client::send_http1(client::blocking(stream, TIMEOUT)?, wire, &mut vec![])?)
         };
     }
+    #[expect(deprecated, reason = "a test takes the only provider that is compiled in")]
     let mut config = ClientConfig::builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyCertificate))

@@ -156,6 +156,7 @@ impl Node {
         configure: impl FnOnce(&mut ClientConfig),
         preamble: &[u8],
     ) -> std::io::Result<TlsStream<TcpStream>> {
+        #[expect(deprecated, reason = "a test takes the only provider that is compiled in")]
         let mut config = ClientConfig::builder_with_protocol_versions(&[version])
             .with_root_certificates(self.roots.clone())
             .with_no_client_auth();

@@ -3,7 +3,7 @@
 # It needs bash, because dash drops variables such as `CARGO_BIN_EXE_swarm-shim`.
 #
 # For a crate of the workspace, the arguments are like these:
-#   clippy-driver rustc --crate-name store -C extra-filename=-1a2b --out-dir target/debug/deps
+#   clippy-driver rustc --crate-name store -C extra-filename=-1a2b --out-dir target/debug/build/store/1a2b/out
 [ "$1" = clippy-driver ] || exec "$@"
 
 previous='' name='' suffix='' directory=''
@@ -19,6 +19,6 @@ done
 [ -n "$directory" ] || exec "$@"
 
 if [ "$SWARM_INCREMENTAL" = always ] || [ -e "$directory/$name$suffix.d" ]; then
-    exec "$@" -C "incremental=$directory/../incremental"
+    exec "$@" -C "incremental=${directory%/build/*}/incremental"
 fi
 exec "$@"

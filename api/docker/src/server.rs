@@ -249,7 +249,7 @@ pub(crate) fn find(
 fn redirected(uri: &Uri) -> Answer {
     let parts: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let query = uri.query().map_or_else(String::new, |query| format!("?{query}"));
-    let clean = HeaderValue::try_from(format!("/{}{query}", parts.join("/")));
+    let clean = HeaderValue::try_from(format!("/{}{query}", parts.join("/")).into_bytes());
     let mut response = response::empty(StatusCode::MOVED_PERMANENTLY);
     if let Ok(clean) = clean {
         response.headers_mut().insert(header::LOCATION, clean);

@@ -27,7 +27,7 @@ use instant_acme::{
     Account, CertificateIdentifier, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
     OrderStatus,
 };
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use seal::{Plain, StoreKey};
 use store::{Action, State};
 use tokio::time::{sleep, timeout};
@@ -249,7 +249,9 @@ impl<'a> Attempt<'a> {
         let (mut order, private_key) = match &self.certificate.order {
             Some(open) => (account.order(open.url.clone()).await?, self.unseal(&open.key)?),
             None => {
-                let private_key = Plain::new(KeyPair::generate()?.serialize_pem().into_bytes());
+                let private_key = Plain::new(
+                    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem().into_bytes(),
+                );
                 let order = self.new_order(&account).await?;
                 let key = self.seal(private_key.clone())?;
                 self.certificate.order = Some(OpenOrder { url: order.url().to_owned(), key });

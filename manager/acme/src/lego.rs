@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::Uri;
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use seal::{Plain, StoreKey};
 use types::certificate::{LEGO_DIR, LEGO_FILES_DIR, LegoCall, LegoOutcome};
 use types::image::Reference;
@@ -122,7 +122,7 @@ impl Lego<'_> {
     /// Returns the checked chain with its key.
     pub(crate) async fn order(&self, host: &str) -> Result<Plain, Error> {
         let account_url = self.authority.account().await?.id().to_owned();
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let call = self.call(host, &account_url, certificate_request(host, &key)?.pem()?)?;
         let private_key = Plain::new(key.serialize_pem().into_bytes());
         let outcome = run(self.internet, call).await?;

@@ -87,7 +87,7 @@ pub(super) async fn send_http2(
         format!("{scheme}://{}{}", case.value_or("host", "a.test"), case.value_or("target", "/"));
     let mut request = http::Request::builder().method(&*case.value_or("method", "GET")).uri(url);
     for (name, value) in case.headers("header").iter().map(|line| message::split_header(line)) {
-        request = request.header(name, value);
+        request = request.header(name, value.into_bytes());
     }
     let upload = case.value_or("upload", "none 0");
     let (framing, length) = upload.split_once(' ').unwrap_or_default();

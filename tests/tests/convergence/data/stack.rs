@@ -95,11 +95,14 @@ impl ComposeFile {
         if self.starts_first {
             database.update_config.order = UpdateOrder::StartFirst;
         }
-        if !self.backup.is_empty() {
-            database.labels.insert(BACKUP.to_owned(), self.backup.to_owned());
-        }
+        // An empty label turns off the default schedule.
+        database.labels.insert(BACKUP.to_owned(), self.backup.to_owned());
         let mut services = vec![database];
-        services.extend(self.has_sharer.then(|| service(SHARER, self.volume())));
+        services.extend(self.has_sharer.then(|| {
+            let mut sharer = service(SHARER, self.volume());
+            sharer.labels.insert(BACKUP.to_owned(), String::new());
+            sharer
+        }));
         StackSpec { name: STACK.to_owned(), services, ..StackSpec::default() }
     }
 }

@@ -341,8 +341,8 @@ fn shim() -> &'static Path {
             return Path::new(&programs).join("swarm-shim");
         }
         let test_program = std::env::current_exe().unwrap();
-        // The test program is in `target/PROFILE/deps`.
-        let profile_dir = test_program.parent().and_then(Path::parent).unwrap();
+        // The test program is in `target/PROFILE/build/PACKAGE/HASH/out`.
+        let profile_dir = test_program.ancestors().nth(5).unwrap();
         let mut build = Command::new(env!("CARGO"));
         build.args(["build", "--quiet", "--package", "swarm-shim"]);
         // With the environment of this test, cargo would rebuild dependencies such as ring.

@@ -68,7 +68,8 @@ fn to(
     };
     Response::builder()
         .status(StatusCode::PERMANENT_REDIRECT)
-        .header(LOCATION, location)
+        // As text, a header may only have ASCII, but a path can have UTF-8.
+        .header(LOCATION, location.into_bytes())
         .body(Download::default())
         .map_err(|_| Refusal::InvalidPath)
 }

@@ -18,8 +18,8 @@ fn programs_or_skip() -> Option<PathBuf> {
     if !has_root() {
         return None;
     }
-    // By default, the programs are two levels above the test program `PROFILE/deps/TEST`.
-    let profile_dir = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
+    // By default, the programs are in the directory of the profile.
+    let profile_dir = std::env::current_exe().unwrap().ancestors().nth(5).unwrap().to_owned();
     let programs = std::env::var_os(BIN_DIR_VAR).map_or(profile_dir, PathBuf::from);
     for name in PROGRAMS.iter().chain(&DEMO_PROGRAMS) {
         assert!(programs.join(name).exists(), "{name} is not built: run `cargo xtask test NAME`");
@@ -34,9 +34,9 @@ fn installation_upgrade_and_removal() {
         return;
     }
     let exe = std::env::current_exe().unwrap();
-    // The test program is `target/TRIPLE/PROFILE/deps/TEST`. The Debian system is cached in
-    // `target`, under a name that changes with its packages.
-    let target_dir = exe.ancestors().nth(4).unwrap();
+    // The test program is `target/TRIPLE/PROFILE/build/PACKAGE/HASH/out/TEST`. The Debian system is
+    // cached in `target`, under a name that changes with its packages.
+    let target_dir = exe.ancestors().nth(7).unwrap();
     let system = target_dir.join(format!("debian-{}.tar", SYSTEM_PACKAGES.replace(',', "-")));
     if let Err(error) = create_system(&system) {
         println!("missing: cannot create a Debian system: {error:#}");

@@ -38,7 +38,7 @@ impl Challenge {
 /// Parses a `WWW-Authenticate` header and discards the result. Only for fuzz tests.
 pub fn parse_challenge(header: &str) {
     let mut headers = HeaderMap::new();
-    if let Ok(value) = header.parse() {
+    if let Ok(value) = header.as_bytes().try_into() {
         headers.insert(WWW_AUTHENTICATE, value);
     }
     drop(Challenge::select(&headers));

@@ -175,7 +175,7 @@ fn validity_below_minimum_uses_default() {
 #[test]
 fn requested_fields_are_ignored() {
     let root = RootCa::generate(NOW).unwrap();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut requested = CertificateParams::new(vec![
         "swarm-manager".to_owned(),
         "swarm-ca".to_owned(),

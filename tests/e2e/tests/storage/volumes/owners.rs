@@ -125,7 +125,7 @@ fn volume_of_a_service_is_only_taken_by_name() {
     // No task has ever mounted these volumes, and only a rollback would use the first again.
     manager.start_daemon().unwrap();
     lab.wait_nodes_ready(2);
-    manager.run("service update -d --mount-add source=renamed,target=/d s_db");
+    manager.run("service update -d --accept left-data --mount-add source=renamed,target=/d s_db");
     worker.run("volume create s_data");
     worker.run("volume create renamed");
     let dangling = || worker.try_run("volume ls -q --filter dangling=true");

@@ -1,6 +1,6 @@
 //! RPCs for moves of volumes, and for lists of volumes.
 
-use control_api::{ControlApi, Error};
+use control_api::{ControlApi, Error, Stopping};
 use proto::control as wire;
 
 /// Starts the move of a volume to another node, or cancels it if the request says so.
@@ -17,7 +17,8 @@ pub(crate) async fn start_or_cancel(
     let id = if request.cancel {
         api.cancel_volume_move(volume, from).await?
     } else {
-        api.move_volume(volume, unless_empty(from), unless_empty(to)).await?
+        let stopping = if request.stop_anyway { Stopping::Anyway } else { Stopping::IfSafe };
+        api.move_volume(volume, unless_empty(from), unless_empty(to), stopping).await?
     };
     let mut warnings = crate::warnings(&api.risks_of_move(id));
     warnings.extend(api.volume_move_warning(id));

@@ -79,6 +79,8 @@ pub enum ObjectionKind {
     Migration,
     /// Its service would have nowhere to run.
     NoNode,
+    /// Together with the other stops of the change, it would cost its set the majority.
+    Majority,
 }
 
 impl ChangePlan {

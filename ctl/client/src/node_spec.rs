@@ -1,11 +1,11 @@
 //! Updates node specs. Retries if the node changes concurrently.
 
 use proto::control::{GetNodeRequest, PlanNodeRequest, UpdateNodeRequest};
+use types::service::labels::STOP_ANYWAY;
 use types::{ChangePlan, Node, NodeRole, NodeSpec};
 
 use crate::connection::connect::Connection;
 use crate::error::{Error, retry_if_stale};
-use crate::objections::Consent;
 use crate::output;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +20,16 @@ pub async fn change(
     key: &str,
     edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<UpdateOutcome, Error> {
+    change_stopping(connection, key, false, edit).await
+}
+
+/// Like [`change`], but can overrule the objections to the stops that follow.
+pub async fn change_stopping(
+    connection: &Connection,
+    key: &str,
+    stops_anyway: bool,
+    edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<UpdateOutcome, Error> {
     retry_if_stale(async || {
         let node = read(connection, key).await?;
         let mut spec = node.spec.clone();
@@ -27,6 +37,9 @@ pub async fn change(
         if spec == node.spec {
             crate::connection::stale::check_confirmed()?;
             return Ok(UpdateOutcome::Unchanged);
+        }
+        if stops_anyway {
+            spec.labels.insert(STOP_ANYWAY.to_owned(), String::new());
         }
         let request = UpdateNodeRequest {
             id: node.id.to_string(),
@@ -61,7 +74,7 @@ pub async fn set_role(
     connection: &Connection,
     keys: &[String],
     role: NodeRole,
-    consent: Consent,
+    stops_anyway: bool,
 ) -> Result<(), Error> {
     let mut errors = vec![];
     for key in keys {
@@ -72,12 +85,8 @@ pub async fn set_role(
         // A constraint on the role can end tasks. If the plan fails, the change reports the error.
         if let Ok(planned) = plan(connection, key, assign_role).await {
             output::warnings(&planned.risks);
-            if let Err(declined) = consent.obtain(&Vec::from_iter(&planned.objections)).await {
-                errors.push(declined.about(key));
-                continue;
-            }
         }
-        match change(connection, key, assign_role).await {
+        match change_stopping(connection, key, stops_anyway, assign_role).await {
             Ok(UpdateOutcome::Updated) => output::line(match role {
                 NodeRole::Manager => format!("Node {key} promoted to a manager in the swarm."),
                 NodeRole::Worker => format!("Manager {key} demoted in the swarm."),

@@ -1,20 +1,15 @@
 //! The reactions of commands to the objections that the managers have to the stop of a task.
 
-use std::collections::BTreeSet;
-use std::io::{self, IsTerminal as _};
-
 use clap::Args;
 use proto::control::StopAnywayRequest;
-use types::change_plan::Objection;
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::output;
 
 /// The option of the commands that wait for objections to end.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct StopAnyway {
-    /// Stop tasks although another member of their set is down, or a migration runs
+    /// Stop tasks although their set would lose a further member, or a migration runs
     #[arg(long)]
     pub stop_anyway: bool,
 }
@@ -35,26 +30,13 @@ impl StopAnyway {
     }
 }
 
-/// The option of the commands that ask about objections.
+/// The options of the commands that the managers refuse because of objections.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub struct Consent {
-    /// Do not ask if a service would stay down, or a set would lose a further member
-    #[arg(short, long)]
-    pub yes: bool,
-}
-
-impl Consent {
-    /// Prints the objections. On a terminal, it then asks, and fails unless the user agrees.
-    pub async fn obtain(self, objections: &[&Objection]) -> Result<(), Error> {
-        for objection in objections {
-            output::note(format!("warning: {}", objection.reason));
-        }
-        let asks = !objections.is_empty() && !self.yes && io::stdin().is_terminal();
-        let services = BTreeSet::from_iter(objections.iter().map(|found| found.service.as_str()));
-        let effect = format!("This stops tasks of {}.", Vec::from_iter(services).join(", "));
-        if asks && !output::confirm_or_recommend(&effect, "--yes").await? {
-            return Err(Error::Failed("nothing was changed".to_owned()));
-        }
-        Ok(())
-    }
+pub struct Overrule {
+    /// Stop tasks although a service would stay down, or a set would lose a further member
+    #[arg(long)]
+    pub stop_anyway: bool,
+    /// Has no effect, because the command does not ask
+    #[arg(short, long, hide = true)]
+    yes: bool,
 }

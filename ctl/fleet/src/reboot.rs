@@ -88,6 +88,17 @@ impl Reboot {
         let connection = swarm.connection().await?;
         for NodeView { node, .. } in &selected {
             let plan = node_spec::plan(&connection, node.id.as_str(), drain).await?;
+            let majority =
+                plan.objections.iter().find(|found| found.kind == ObjectionKind::Majority);
+            if let Some(Objection { reason, .. }) =
+                majority.filter(|_| !self.objections.stop_anyway)
+            {
+                return Err(Error::Failed(format!(
+                    "no node was rebooted, because on {}, {reason}: move one of them with `swarmctl \
+                     volume move`, or add --stop-anyway",
+                    node.hostname()
+                )));
+            }
             let ignored = plan.objections.iter().filter(|objection| {
                 self.objections.stop_anyway || objection.kind == ObjectionKind::NoNode
             });
@@ -247,8 +258,11 @@ impl NodeReboot<'_> {
 
     async fn change(&self, edit: impl Fn(&mut NodeSpec) -> Result<(), Error>) -> Result<(), Error> {
         let key = self.node.as_str();
+        let stops_anyway = self.stops_anyway;
         self.swarm
-            .persist(async |connection| node_spec::change(connection, key, &edit).await)
+            .persist(async |connection| {
+                node_spec::change_stopping(connection, key, stops_anyway, &edit).await
+            })
             .await
             .map(drop)
     }

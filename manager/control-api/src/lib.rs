@@ -43,6 +43,7 @@ mod secret;
 mod service;
 mod stack;
 mod status;
+mod stops;
 mod task;
 pub mod validate;
 mod volume_move;
@@ -79,6 +80,7 @@ pub use stack::{
     StackMovePlan, StackRules, StackStopper,
 };
 pub use status::{MembershipStatus, RaftMember};
+pub use stops::Stopping;
 pub use validate::Invalid;
 pub use volume_move::VolumeMoveView;
 

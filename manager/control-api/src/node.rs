@@ -11,13 +11,14 @@ use store::{Action, Object, ObjectId, State, TRANSACTION_ACTIONS_MAX};
 use types::filter::{self, Filter, Filters};
 use types::node::NodeState;
 use types::reboot::PendingReboot;
+use types::service::labels::STOP_ANYWAY;
 use types::{
     ChangePlan, Cluster, Node, NodeId, NodeRole, NodeSpec, Task, TaskState, TaskStatus, Timestamp,
     Version,
 };
 
 use crate::risks::consent;
-use crate::{ControlApi, Error, deployer, key, validate};
+use crate::{ControlApi, Error, deployer, key, stops, validate};
 
 /// Maximum number of tasks that the transaction which removes their node marks as orphaned. The
 /// removal of the node and the revocation of its certificate are two more.
@@ -78,13 +79,14 @@ impl ControlApi {
     ///
     /// # Errors
     /// Fails if the spec is invalid, the node changed since it was read, or a demotion would leave
-    /// no manager or no quorum.
+    /// no manager or no quorum. Without the label [`STOP_ANYWAY`], also if its stops would do harm.
     pub async fn update_node(
         &self,
         id: NodeId,
         version: Version,
-        spec: NodeSpec,
+        mut spec: NodeSpec,
     ) -> Result<NodeView, Error> {
+        let stops_anyway = spec.labels.remove(STOP_ANYWAY).is_some_and(|value| value != "false");
         validate::node_spec(&spec)?;
         self.propose_with_retries(|| {
             let state = self.state();
@@ -95,16 +97,21 @@ impl ControlApi {
             let mut actions = vec![];
             if is_demotion(node, &spec) {
                 self.check_demotion(&state, node)?;
-                // A demotion also writes the cluster object, so that concurrent demotions conflict.
-                // Otherwise, two demotions that are safe individually could lose quorum together.
-                let cluster = state.cluster().ok_or(Error::NotReady)?;
-                actions.push(Action::Update(Object::from(cluster.clone())));
             }
             if node.spec.role == NodeRole::Worker && spec.role == NodeRole::Manager {
                 actions.extend(redate_demotion(&state, id, self.system.now()));
             }
+            // Two changes that are safe individually could together cost the managers or a set the
+            // majority. So these also write the cluster object, and conflict.
+            if actions.is_empty() && (is_demotion(node, &spec) || stops::has_member(&state, node)) {
+                let cluster = state.cluster().ok_or(Error::NotReady)?;
+                actions.push(Action::Update(Object::from(cluster.clone())));
+            }
             let mut changed = Node { spec: spec.clone(), ..Node::clone(node) };
             PendingReboot::forget_if_overruled(&node.spec, &mut changed.spec);
+            if !stops_anyway {
+                self.check_stops(&state, node, &changed)?;
+            }
             consent::check(&self.risks_of_node_update(&state, &changed)?)?;
             actions.push(Action::Update(Object::from(changed)));
             Ok((actions, ()))

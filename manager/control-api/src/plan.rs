@@ -4,7 +4,7 @@
 //! run until nothing changes (`simulation`). The plan is the difference to the original state.
 
 pub(crate) mod fields;
-mod node;
+pub(crate) mod node;
 mod simulation;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use scheduler::{MoveRequest, Stops};
 use store::State;
 use types::NodeId;
-use types::change_plan::Objection;
+use types::change_plan::{Objection, ObjectionKind};
 use types::node::NodeState;
 use types::volume::is_valid_volume_name;
 use types::volume_move::{MoveReport, VolumeMove};
 
-use crate::{ControlApi, Error, Invalid, key};
+use crate::{ControlApi, Error, Invalid, Stopping, key, stops};
 
 /// A move with its progress.
 #[derive(Clone, Debug)]
@@ -43,6 +43,7 @@ impl ControlApi {
         volume: &str,
         from: Option<&str>,
         to: Option<&str>,
+        stopping: Stopping,
     ) -> Result<u64, Error> {
         let request = self.move_request(volume, from, to)?;
         let id = self.new_move_id();
@@ -57,6 +58,12 @@ impl ControlApi {
             let planned = plan()?;
             let move_id = planned.id;
             if !cluster.volume_moves.iter().any(|stored| stored.id == move_id) {
+                let mut objections = self.objections_to_move(&self.state(), &planned);
+                // The move itself waits for migrations.
+                objections.retain(|found| {
+                    stopping == Stopping::IfSafe && found.kind != ObjectionKind::Migration
+                });
+                stops::refuse(&objections, "repair that member first, or add --stop-anyway")?;
                 cluster.volume_moves.push(planned);
             }
             Ok(move_id)
@@ -88,9 +95,11 @@ impl ControlApi {
     }
 
     fn objections_to_move(&self, state: &State, moving: &VolumeMove) -> Vec<Objection> {
-        let stops = Stops::new(state, self.system.now());
-        let tasks = scheduler::tasks_to_stop(state, moving).into_iter();
-        tasks.flat_map(|task| stops.objections(task, None)).collect()
+        let others = stops::moving_tasks(state, Some(moving.id));
+        let stops = Stops::new(state, self.system.now()).after(&others);
+        let tasks = scheduler::tasks_to_stop(state, moving);
+        let of_tasks = tasks.iter().flat_map(|task| stops.objections(task, None));
+        of_tasks.chain(stops.lost_majorities(&tasks)).collect()
     }
 
     fn move_request<'v>(
@@ -287,7 +296,8 @@ mod tests {
         cluster.volume_moves.push(move_from(source, MovePhase::Canceled));
         fixture.commit(Action::Update(cluster.into())).await;
         fixture.set_node_state("n2", NodeState::Down).await;
-        let error = fixture.api.move_volume("db", None, Some("n3")).await.unwrap_err();
+        let error =
+            fixture.api.move_volume("db", None, Some("n3"), Stopping::IfSafe).await.unwrap_err();
         let expected = "waits for node n2, which is down";
         assert!(error.to_string().ends_with(expected), "{error}");
     }

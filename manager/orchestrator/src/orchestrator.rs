@@ -445,7 +445,13 @@ fn stop_tasks(state: &State, service: &Service, tasks: &[&Task], plan: &mut Serv
     let stays = |task: &Task| keeps_ended && task.status.state.is_terminal();
     let removed =
         tasks.iter().filter(|task| task.desired_state < TaskState::Remove && !stays(task));
-    removed.for_each(|task| plan.add(vec![set_desired(task, TaskState::Remove)]));
+    for task in removed {
+        if scheduler::awaits_dependents(state, task) {
+            plan.awaits_task = true;
+        } else {
+            plan.add(vec![set_desired(task, TaskState::Remove)]);
+        }
+    }
 }
 
 /// Removes all tasks of a removed service. Those of local containers have no service, and stay.

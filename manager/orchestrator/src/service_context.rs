@@ -107,16 +107,25 @@ impl<'s> ServiceContext<'s> {
         cannot_start || !(can_keep_tasks(node) || self.outlasts_drain(task))
     }
 
-    /// True if the task stays on its drained node until a migration has ended.
+    /// True if the task stays on its drained node until a migration or its dependents have ended.
+    /// With start-first, it outlasts them anyway.
     pub(crate) fn outlasts_drain(&self, task: &Task) -> bool {
-        self.node_of(task).is_some_and(is_drained) && scheduler::awaits_migration(self.state, task)
+        let stops_first = self.service.spec.update_config.order == UpdateOrder::StopFirst;
+        self.node_of(task).is_some_and(is_drained)
+            && (scheduler::awaits_migration(self.state, task)
+                || (stops_first && scheduler::awaits_dependents(self.state, task)))
+    }
+
+    /// True if the volumes of the task leave its node, but its dependents have not ended yet.
+    pub(crate) fn outlasts_eviction(&self, task: &Task) -> bool {
+        volumes::is_evicted(self.state, task) && scheduler::awaits_dependents(self.state, task)
     }
 
     /// True if nothing forces the task to be replaced, apart from an update.
     pub(crate) fn can_continue(&self, task: &Task) -> bool {
         !has_ended(task)
             && !self.has_lost_node(task)
-            && !volumes::is_evicted(self.state, task)
+            && (!volumes::is_evicted(self.state, task) || self.outlasts_eviction(task))
             && !is_misplaced(task)
     }
 

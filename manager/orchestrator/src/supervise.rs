@@ -50,7 +50,8 @@ pub(crate) fn supervise(
     if moving::continue_move(context, key, slot, plan) {
         return;
     }
-    plan.awaits_task |= slot.live().any(|task| context.outlasts_drain(task));
+    plan.awaits_task |=
+        slot.live().any(|task| context.outlasts_drain(task) || context.outlasts_eviction(task));
     let (draining, staying): (Vec<_>, Vec<_>) =
         slot.live().partition(|task| context.is_draining(task));
     let (on_unreachable_node, reachable): (Vec<_>, Vec<_>) =

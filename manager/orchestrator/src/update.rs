@@ -138,7 +138,11 @@ fn advance(
     }
     let (next, obstacle) = match context.update_obstacle() {
         // The old tasks continue to run until the new ones can start.
-        Some(obstacle) => (BTreeSet::new(), Some(obstacle)),
+        Some(obstacle) => {
+            // Nothing else marks a rollback that waits for an indirect dependency.
+            plan.awaits_task |= context.is_rolling_back();
+            (BTreeSet::new(), Some(obstacle))
+        }
         None => next_slots(context, filled, &progress, free_parallelism, plan),
     };
     report_waiting(context, status, &progress, obstacle, plan);
@@ -186,7 +190,9 @@ fn next_slots(
                     ObjectionKind::NoNode => {
                         format!("waiting for the successor of {}: {reason}", old.name())
                     }
-                    ObjectionKind::MemberDown | ObjectionKind::Migration => {
+                    ObjectionKind::MemberDown
+                    | ObjectionKind::Migration
+                    | ObjectionKind::Majority => {
                         format!("waiting, because {reason}")
                     }
                 };

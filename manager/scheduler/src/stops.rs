@@ -1,13 +1,6 @@
 //! The one decision whether a task may stop on purpose. Updates, new secrets, drains, reboots, moves
-//! and changes of roles and labels all ask [`Stops::objections`], and differ in their reaction:
-//!
-//! ```text
-//!                       a member is down   a migration runs   no node
-//! update, new secret    waits              waits              waits
-//! reboot                waits              waits              warns
-//! drain, move           asks               waits              asks
-//! role, label           asks               asks               asks
-//! ```
+//! and changes of roles and labels all ask [`Stops`]. An update waits for the end of its objections.
+//! The change of a node and a move are refused instead, unless they can wait for a migration.
 //!
 //! A task that is down itself may always stop. See [`State::set_of`] for sets and their members.
 
@@ -17,7 +10,7 @@ use std::time::Duration;
 use store::State;
 use types::change_plan::{Objection, ObjectionKind};
 use types::dependency::DependencyCondition;
-use types::node::NodeState;
+use types::node::{Availability, NodeState};
 use types::{Service, Task, TaskId, TaskState, Timestamp};
 
 /// A program that keeps crashing also runs for a moment, so after a crash, it is only up again
@@ -60,6 +53,30 @@ impl<'s> Stops<'s> {
             Some(Objection { kind, service: service.spec.name.clone(), reason: reason? })
         };
         found.into_iter().filter_map(objection).collect()
+    }
+
+    /// The objections of the sets that lose their majority if all these tasks stop. A set that stops
+    /// as a whole has none, because no order of the stops would help it.
+    #[must_use]
+    pub fn lost_majorities(&self, stopped: &[&Task]) -> BTreeSet<Objection> {
+        let objection = |task: &&Task| {
+            let set = self.state.set_of(self.state.service(task.service_id)?);
+            let size: u64 = set.iter().filter_map(|member| member.spec.mode.replicas()).sum();
+            let tasks = set.iter().flat_map(|member| self.state.tasks_of_service(member.id));
+            let (stopping, staying): (Vec<_>, Vec<_>) = tasks
+                .filter(|member| self.is_up(member))
+                .partition(|member| stopped.iter().any(|other| other.id == member.id));
+            if stopping.len() < 2 || staying.is_empty() || 2 * staying.len() as u64 > size {
+                return None;
+            }
+            let names = Vec::from_iter(stopping.iter().map(|member| member.name())).join(" and ");
+            Some(Objection {
+                kind: ObjectionKind::Majority,
+                service: set[0].spec.name.clone(),
+                reason: format!("{names} would stop together, and cost their set its majority"),
+            })
+        };
+        stopped.iter().filter_map(objection).collect()
     }
 
     /// The next time at which a member of a service's set is up although no task changes.
@@ -119,7 +136,10 @@ impl<'s> Stops<'s> {
 
     fn up_since(&self, task: &Task) -> Option<Timestamp> {
         // The error of a running task says that its latest health check has failed.
-        let works = self.runs(task) && task.is_healthy() && task.status.err.is_empty();
+        let works = self.runs(task)
+            && task.is_healthy()
+            && task.status.err.is_empty()
+            && !is_on_drained_node(self.state, task);
         let wait = if task.quick_failures > 0 { RECOVERY_TIME } else { Duration::ZERO };
         works.then(|| task.status.applied_at.unless_ahead(self.now).plus(wait))
     }
@@ -161,4 +181,40 @@ fn running_migration(state: &State, service: &Service, task: &Task) -> Option<St
 pub fn awaits_migration(state: &State, task: &Task) -> bool {
     let service = state.service(task.service_id);
     service.is_some_and(|service| running_migration(state, service, task).is_some())
+}
+
+fn is_on_drained_node(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    node.is_some_and(|node| node.spec.availability == Availability::Drain)
+}
+
+/// Whether a task that must stop keeps running for one that depends on it, also indirectly, and is
+/// stopping too. They stop together if they leave one node, or if their stack stops.
+#[must_use]
+pub fn awaits_dependents(state: &State, task: &Task) -> bool {
+    let stops_with_task = |dependent: &Service, other: &Task| {
+        let is_leaving = !other.is_runnable()
+            || is_on_drained_node(state, other)
+            || volumes::is_evicted(state, other);
+        dependent.is_stopped || (is_leaving && other.node_id == task.node_id)
+    };
+    let is_at_work = |other: &Task| {
+        let node = other.node_id.and_then(|id| state.node(id));
+        other.status.state == TaskState::Running
+            && node.is_some_and(|node| {
+                node.status.state == NodeState::Ready && !node.status.is_unreachable
+            })
+    };
+    let mut names = Vec::from_iter(is_at_work(task).then_some(&task.service_name));
+    let mut seen = BTreeSet::from([task.service_id]);
+    while let Some(name) = names.pop() {
+        for dependent in state.dependents(name).filter(|dependent| seen.insert(dependent.id)) {
+            let mut tasks = state.tasks_of_service(dependent.id);
+            if tasks.any(|other| is_at_work(other) && stops_with_task(dependent, other)) {
+                return true;
+            }
+            names.push(&dependent.spec.name);
+        }
+    }
+    false
 }

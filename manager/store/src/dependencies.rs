@@ -46,8 +46,11 @@ impl State {
             service.update_state(),
             Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused)
         );
-        if is_rolling_back || service.spec.depends_on.is_empty() {
+        if service.spec.depends_on.is_empty() {
             return None;
+        } else if is_rolling_back {
+            let awaited = self.rollback_before(service)?;
+            return Some(format!("waiting for the rollback of {}", awaited.spec.name));
         }
         let working = service.rollout().working;
         if service.stage().is_held() && working != Working::Spec {
@@ -64,6 +67,28 @@ impl State {
                     Working::Spec => !is_in_sequence && dependency.restart,
                 }
         })
+    }
+
+    /// A direct or indirect dependency that still returns in the same rollback. One that has failed
+    /// is not awaited, so that it cannot keep a bad version of this service running.
+    fn rollback_before<'s>(&'s self, service: &'s Service) -> Option<&'s Service> {
+        let moment = service.present_deployment().moment();
+        let mut to_visit = Vec::from_iter(&service.spec.depends_on);
+        let mut seen = BTreeSet::from([service.id]);
+        while let Some(dependency) = to_visit.pop() {
+            let found = self.service_by_name(&dependency.service);
+            let Some(needed) = found.filter(|needed| seen.insert(needed.id)) else { continue };
+            let deployment = needed.present_deployment();
+            if needed.update_state() == Some(UpdateState::RollbackStarted)
+                && deployment.moment() == moment
+                && !deployment.is_automatic
+                && !self.has_missed(needed, DependencyCondition::Healthy)
+            {
+                return Some(needed);
+            }
+            to_visit.extend(&needed.spec.depends_on);
+        }
+        None
     }
 
     /// The first of the selected dependencies whose tasks do not meet its condition.

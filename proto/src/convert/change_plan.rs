@@ -15,7 +15,7 @@ use crate::{ConvertError, control};
 enums! {
     ObjectEffect = control::ObjectEffect { Keep, Create, Update, Remove }
     TaskEffect = control::TaskEffect { Stop, Start, Wait }
-    ObjectionKind = control::ObjectionKind { MemberDown, Migration, NoNode }
+    ObjectionKind = control::ObjectionKind { MemberDown, Migration, NoNode, Majority }
 }
 
 crate::same_variants! {

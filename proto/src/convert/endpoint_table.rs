@@ -22,7 +22,7 @@ enums! {
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
         slot, name, hostname, attachments, serving, weight, is_candidate, other_routes,
-        early_clients, may_have_rival, shared_address;
+        early_clients, is_listed_early, may_have_rival, shared_address;
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {

@@ -393,9 +393,12 @@ pub struct MoveVolumeRequest {
     /// Whether to cancel the move of this volume instead, unless it has switched.
     #[prost(bool, tag = "4")]
     pub cancel: bool,
-    /// Only return the objections. Daemons without StopAnyway ignore it, and start the move.
+    /// Only return the objections.
     #[prost(bool, tag = "5")]
     pub dry_run: bool,
+    /// Start the move although a set would lose a further member, or its majority.
+    #[prost(bool, tag = "6")]
+    pub stop_anyway: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveVolumeResponse {
@@ -1997,6 +2000,7 @@ pub enum ObjectionKind {
     MemberDown = 0,
     Migration = 1,
     NoNode = 2,
+    Majority = 3,
 }
 impl ObjectionKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2008,6 +2012,7 @@ impl ObjectionKind {
             Self::MemberDown => "OBJECTION_KIND_MEMBER_DOWN",
             Self::Migration => "OBJECTION_KIND_MIGRATION",
             Self::NoNode => "OBJECTION_KIND_NO_NODE",
+            Self::Majority => "OBJECTION_KIND_MAJORITY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2016,6 +2021,7 @@ impl ObjectionKind {
             "OBJECTION_KIND_MEMBER_DOWN" => Some(Self::MemberDown),
             "OBJECTION_KIND_MIGRATION" => Some(Self::Migration),
             "OBJECTION_KIND_NO_NODE" => Some(Self::NoNode),
+            "OBJECTION_KIND_MAJORITY" => Some(Self::Majority),
             _ => None,
         }
     }

@@ -609,6 +609,9 @@ pub struct TaskEndpoint {
     /// If set, proxies connect to this address of the task's node or sidecar.
     #[prost(string, tag = "14")]
     pub shared_address: ::prost::alloc::string::String,
+    /// Whether DNS lists it among the tasks of its service although it is not serving.
+    #[prost(bool, tag = "15")]
+    pub is_listed_early: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceEndpoint {

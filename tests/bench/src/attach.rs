@@ -204,6 +204,7 @@ fn remote_endpoints() -> Result<RemoteEndpoints> {
                 early_clients: EarlyClients::None,
                 weight: 1,
                 may_have_rival: false,
+                is_listed_early: false,
                 shared_address: None,
                 other_routes: vec![],
                 is_candidate: false,

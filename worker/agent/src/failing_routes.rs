@@ -435,6 +435,7 @@ mod tests {
                 weight: 1,
                 is_candidate: false,
                 may_have_rival: false,
+                is_listed_early: false,
                 shared_address: None,
                 other_routes: vec![],
             };

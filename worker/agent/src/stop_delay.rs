@@ -89,6 +89,7 @@ mod tests {
             early_clients: types::endpoint_table::EarlyClients::None,
             weight: 1,
             may_have_rival: false,
+            is_listed_early: false,
             shared_address: None,
             other_routes: vec![],
             is_candidate: false,

@@ -48,6 +48,8 @@ pub struct TaskEndpoint {
     /// Whether it accepts new connections: it is running, healthy and not about to stop.
     pub serving: bool,
     pub early_clients: EarlyClients,
+    /// Whether DNS lists it although it is not healthy: the members of a set need each other for that.
+    pub is_listed_early: bool,
     /// Relative share of new connections within its service. Managers send 1; during a trial, nodes
     /// compute the weights from the share of the candidates.
     pub weight: u16,

@@ -32,6 +32,8 @@ pub const BACKUP_COMMAND: &str = "swarm.backup-command";
 pub const BACKUP_PATHS: &str = "swarm.backup-paths";
 /// The kinds of risks that the write which sets this label may add. Nodes can have it too.
 pub const ACCEPT: &str = "swarm.accept";
+/// Lets the change of a node that carries it stop tasks against all objections. It is not stored.
+pub const STOP_ANYWAY: &str = "swarm.stop-anyway";
 /// The paths in the container whose files may be lost, with commas between them.
 pub const DISPOSABLE: &str = "swarm.disposable";
 /// The paths in the container whose mounts need no copy before a release, and no backup.

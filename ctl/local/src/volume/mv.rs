@@ -7,13 +7,13 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::node_spec;
-use ctl_client::objections::Consent;
+use ctl_client::objections::Overrule;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use proto::control::{GetVolumeMoveRequest, ListNeededVolumesRequest, MoveVolumeRequest};
 use proto::convert::MoveView;
 use tokio::time::Instant;
-use types::change_plan::{Objection, ObjectionKind};
+use types::change_plan::ObjectionKind;
 use types::node::{Availability, NodeSpec};
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
@@ -48,7 +48,7 @@ pub struct Move {
     #[arg(long, conflicts_with = "to")]
     cancel: bool,
     #[command(flatten)]
-    consent: Consent,
+    overrule: Overrule,
 }
 
 impl Move {
@@ -66,17 +66,12 @@ impl Move {
             to: self.to.unwrap_or_default(),
             cancel: self.cancel,
             dry_run: false,
+            stop_anyway: self.overrule.stop_anyway,
         };
         if self.cancel {
             connection.control().move_volume(request).await?;
             return Ok(output::line(&self.name)?);
         }
-        let dry_run = MoveVolumeRequest { dry_run: true, ..request.clone() };
-        let found = connection.control().move_volume(dry_run).await?.objections.into_iter();
-        let objections = found.map(Objection::try_from).collect::<Result<Vec<_>, _>>()?;
-        // The move itself waits for migrations.
-        let members = objections.iter().filter(|found| found.kind == ObjectionKind::MemberDown);
-        self.consent.obtain(&Vec::from_iter(members)).await?;
         let moved = move_volume(&connection, request, &mut BTreeSet::new()).await?;
         Ok(moved.iter().try_for_each(output::line)?)
     }
@@ -90,27 +85,33 @@ pub async fn needed_volumes(connection: &Connection, node: &str) -> Result<Vec<S
 }
 
 /// Moves all volumes that services need away from a node, one after the other, and returns their
-/// names. A failure does not prevent the other moves. If the node has several members of a set, each
-/// waits for the one before it.
+/// names. A failure does not prevent the other moves. Each move waits until the sets of the node have
+/// all their members.
 #[boxed::local_future]
-pub async fn empty_node(connection: &Connection, node: &str) -> Result<BTreeSet<String>, Error> {
+pub async fn empty_node(
+    connection: &Connection,
+    node: &str,
+    stop_anyway: bool,
+) -> Result<BTreeSet<String>, Error> {
     let mut tried = BTreeSet::new();
     let mut errors = vec![];
-    // If a member is down already, the user has accepted that.
-    let are_sets_whole = missing_member(connection, node).await?.is_none();
     loop {
         let mut needed = needed_volumes(connection, node).await?.into_iter();
         let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
             Error::join(errors)?;
             return Ok(tried);
         };
-        if are_sets_whole && !tried.is_empty() {
+        if !stop_anyway {
             wait_for_members(connection, node).await?;
         }
         tried.insert(volume.clone());
         // With an empty `to`, the managers select the target node.
-        let request =
-            MoveVolumeRequest { volume, from: node.to_owned(), ..MoveVolumeRequest::default() };
+        let request = MoveVolumeRequest {
+            volume,
+            from: node.to_owned(),
+            stop_anyway,
+            ..MoveVolumeRequest::default()
+        };
         match move_volume(connection, request, &mut tried).await {
             Ok(_) => {}
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
@@ -136,7 +137,7 @@ async fn wait_for_members(connection: &Connection, node: &str) -> Result<(), Err
         if start.elapsed() > MEMBER_WAIT_MAX {
             return Err(Error::Failed(format!(
                 "the other volumes stay on node {node}, because {reason}: repair that member, or \
-                 repeat the command to move them anyway"
+                 add --stop-anyway"
             )));
         }
         if !std::mem::replace(&mut has_said, true) {

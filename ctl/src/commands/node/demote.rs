@@ -4,7 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::node_spec::set_role;
-use ctl_client::objections::Consent;
+use ctl_client::objections::Overrule;
 use ctl_client::output;
 use proto::control::{GetClusterRequest, GetNodeRequest};
 use types::route::RouteList;
@@ -23,7 +23,7 @@ pub(crate) struct Demote {
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
-    consent: Consent,
+    overrule: Overrule,
 }
 
 impl Demote {
@@ -32,7 +32,7 @@ impl Demote {
         // The daemon can be one of these managers, and then answers no request after the change.
         // The change itself reports all errors.
         let warnings = self.lost_proxies(&connection).await.unwrap_or_default();
-        set_role(&connection, &self.nodes, NodeRole::Worker, self.consent).await?;
+        set_role(&connection, &self.nodes, NodeRole::Worker, self.overrule.stop_anyway).await?;
         warnings.into_iter().for_each(output::note);
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Waits until a drained node has no tasks, and shows the progress.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
@@ -7,14 +8,15 @@ use ctl_client::error::Error;
 use ctl_client::node_spec::read;
 use ctl_client::output;
 use proto::control::ListTasksRequest;
-use types::Task;
 use types::node::{Availability, NodeState};
+use types::{Task, TaskState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of tasks that a progress line names.
 const NAMES_MAX: usize = 3;
 
-/// Returns when no task holds resources on the node with this name or ID, or fails at Ctrl-C.
+/// Returns when no task holds resources on the node with this name or ID, and their replacements are
+/// healthy. Fails at Ctrl-C.
 pub(super) async fn wait(connection: &Connection, key: &str) -> Result<(), Error> {
     tokio::select! {
         result = watch(connection, key) => result,
@@ -41,16 +43,39 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
             ListTasksRequest { nodes: vec![node.id.to_string()], ..ListTasksRequest::default() };
         let tasks = control.list_tasks(request).await?.into_tasks()?;
         let active: Vec<_> = tasks.iter().filter(|task| task.holds_resources()).collect();
-        let line = progress(key, &active);
+        let starting =
+            if active.is_empty() { starting_successor(connection, &tasks).await? } else { None };
+        let line = match &starting {
+            Some(task) => format!("waiting until {} is healthy", task.name()),
+            None => progress(key, &active),
+        };
         if line != last_line {
             output::note(&line);
             last_line = line;
         }
-        if active.is_empty() {
+        if active.is_empty() && starting.is_none() {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A task that follows one of the `ended` ones in its slot, and is about to run. One that finds no
+/// node is not awaited, because the user has accepted that.
+async fn starting_successor(
+    connection: &Connection,
+    ended: &[Task],
+) -> Result<Option<Task>, Error> {
+    let replicas = ended.iter().filter(|task| task.slot > 0 && task.job_iteration.is_none());
+    let slots = BTreeSet::from_iter(replicas.map(|task| (task.service_id, task.slot)));
+    let all = connection.control().list_tasks(ListTasksRequest::default()).await?.into_tasks()?;
+    Ok(all.into_iter().find(|task| {
+        let lacks_node = task.status.state == TaskState::Pending && !task.status.err.is_empty();
+        slots.contains(&(task.service_id, task.slot))
+            && task.is_runnable()
+            && task.status.state < TaskState::Running
+            && !lacks_node
+    }))
 }
 
 fn progress(key: &str, active: &[&Task]) -> String {
@@ -83,8 +108,6 @@ fn progress(key: &str, active: &[&Task]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use types::TaskState;
-
     use super::*;
 
     #[test]

@@ -6,7 +6,7 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::node_spec::set_role;
-use ctl_client::objections::Consent;
+use ctl_client::objections::Overrule;
 use ctl_client::output;
 use proto::control::GetNodeRequest;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,13 +26,13 @@ pub(crate) struct Promote {
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
-    consent: Consent,
+    overrule: Overrule,
 }
 
 impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        set_role(&connection, &self.nodes, NodeRole::Manager, self.consent).await?;
+        set_role(&connection, &self.nodes, NodeRole::Manager, self.overrule.stop_anyway).await?;
         // The user may stop another manager next, which needs the votes of the new ones.
         let deadline = Instant::now() + VOTE_WAIT_MAX;
         let waits = self.nodes.iter().map(|key| timeout_at(deadline, gets_vote(&connection, key)));

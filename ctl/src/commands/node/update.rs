@@ -9,14 +9,14 @@ use ctl_client::flags::membership::{AvailabilityFlag, RoleFlag};
 use ctl_client::flags::parse::key_value;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::node_spec;
-use ctl_client::objections::Consent;
+use ctl_client::objections::Overrule;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
-use ctl_local::volume::mv::{empty_node as move_volumes_away, needed_volumes};
+use ctl_local::volume::mv::empty_node as move_volumes_away;
+use types::NodeSpec;
 use types::change_plan::{Objection, ObjectionKind};
 use types::node::NodeVolume;
 use types::volume::is_old_copy_name;
-use types::{ChangePlan, NodeSpec};
 
 use super::drain;
 
@@ -24,7 +24,7 @@ use super::drain;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node update --availability drain n2      Reschedule its tasks
-  swarmctl node update --availability drain --wait n2     Return when it has no tasks
+  swarmctl node update --availability drain --wait n2     Return when its tasks run elsewhere
   swarmctl node update --availability drain --plan n2     Show which services would stay down
   swarmctl node update --availability drain --move-volumes n2     Move its databases too
   swarmctl node update --label-add zone=a --label-add ssd n2
@@ -37,7 +37,7 @@ pub(crate) struct Update {
     /// Availability of the node
     #[arg(long, value_enum, ignore_case = true)]
     availability: Option<AvailabilityFlag>,
-    /// Wait until a drained node has no tasks
+    /// Wait until a drained node has no tasks, and their replacements are healthy
     #[arg(long, conflicts_with = "plan")]
     wait: bool,
     /// Move the volumes of services to other nodes before the drain
@@ -57,7 +57,7 @@ pub(crate) struct Update {
     #[command(flatten)]
     plan: PlanFlags,
     #[command(flatten)]
-    consent: Consent,
+    overrule: Overrule,
 }
 
 impl Update {
@@ -84,19 +84,19 @@ impl Update {
             let plan = node_spec::plan(&connection, &self.node, apply).await?;
             return self.plan.print(&plan);
         }
+        let stop_anyway = self.overrule.stop_anyway;
         let mut moved_volumes = BTreeSet::new();
         if self.move_volumes {
             // Planning validates the change, so that an invalid one moves no volume.
-            let plan = node_spec::plan(&connection, &self.node, apply).await?;
-            self.confirm(&plan, &[ObjectionKind::MemberDown]).await?;
+            node_spec::plan(&connection, &self.node, apply).await?;
             // The volumes move before the drain: services keep running during the copy, and can
             // start on this node again if a move fails.
-            moved_volumes = move_volumes_away(&connection, &self.node).await?;
+            moved_volumes = move_volumes_away(&connection, &self.node, stop_anyway).await?;
         }
         let mut warnings = self.change(&connection, is_drain).await?;
         if self.move_volumes {
             // A task can have created another volume on the node during the first moves.
-            moved_volumes.extend(move_volumes_away(&connection, &self.node).await?);
+            moved_volumes.extend(move_volumes_away(&connection, &self.node, stop_anyway).await?);
             let description = node_spec::read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
             warnings.extend(volumes_warning(&self.node, &volumes, &moved_volumes));
@@ -113,48 +113,22 @@ impl Update {
         Ok(())
     }
 
-    /// Asks about the objections, stores the change, and returns the other warnings.
+    /// Stores the change, and returns the warnings.
     async fn change(&self, connection: &Connection, is_drain: bool) -> Result<Vec<String>, Error> {
         let apply = |spec: &mut NodeSpec| self.apply(spec);
-        // The plan only gives advice, so its failure must not prevent the change.
-        let plan = node_spec::plan(connection, &self.node, apply).await.unwrap_or_else(|error| {
-            let warning =
-                is_drain.then(|| format!("failed to check which services stay down: {error}"));
-            ChangePlan { warnings: Vec::from_iter(warning), ..ChangePlan::default() }
-        });
-        let kinds: &[_] = match (is_drain, self.move_volumes) {
-            (true, true) => &[ObjectionKind::NoNode],
-            (true, false) => &[ObjectionKind::MemberDown, ObjectionKind::NoNode],
-            (false, _) => {
-                &[ObjectionKind::MemberDown, ObjectionKind::Migration, ObjectionKind::NoNode]
-            }
-        };
-        // This query only serves a hint, so its failure must not prevent the change either.
-        let could_move = is_drain
-            && !self.move_volumes
-            && !(plan.warnings.is_empty() && plan.risks.is_empty() && plan.objections.is_empty())
-            && needed_volumes(connection, &self.node).await.is_ok_and(|names| !names.is_empty());
-        let hint = "to move the volumes of services, repeat the command with --move-volumes";
-        let advice = could_move.then(|| {
-            Error::Advice("With --move-volumes, services take their volumes along.".to_owned())
-        });
-        if let Err(declined) = self.confirm(&plan, kinds).await {
-            Error::join([declined].into_iter().chain(advice).collect())?;
-        }
-        node_spec::change(connection, &self.node, apply).await?;
-        for Objection { kind, reason, .. } in &plan.objections {
-            if is_drain && *kind == ObjectionKind::Migration {
-                output::note(format!("The drain waits while {reason}."));
-            }
-        }
+        // The plan only describes the change, which reports its own errors.
+        let plan = node_spec::plan(connection, &self.node, apply).await.unwrap_or_default();
+        node_spec::change_stopping(connection, &self.node, self.overrule.stop_anyway, apply)
+            .await?;
         let mut warnings = plan.warnings_and_risks();
-        warnings.extend(could_move.then(|| hint.to_owned()));
+        for Objection { kind, reason, .. } in plan.objections {
+            if is_drain && kind == ObjectionKind::Migration {
+                output::note(format!("The drain waits while {reason}."));
+            } else {
+                warnings.push(reason);
+            }
+        }
         Ok(warnings)
-    }
-
-    async fn confirm(&self, plan: &ChangePlan, kinds: &[ObjectionKind]) -> Result<(), Error> {
-        let objections = plan.objections.iter().filter(|found| kinds.contains(&found.kind));
-        self.consent.obtain(&Vec::from_iter(objections)).await
     }
 
     fn apply(&self, spec: &mut NodeSpec) -> Result<(), Error> {

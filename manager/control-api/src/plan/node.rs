@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use scheduler::Stops;
 use store::{Action, ProposeError, State};
-use types::change_plan::ObjectionKind;
 use types::container_spec::MountKind;
 use types::node::{Availability, NodeState};
-use types::{ChangePlan, Node, NodeId, Service, ServiceId};
+use types::{ChangePlan, Node, NodeId, Service, ServiceId, System, TaskState};
 
 use super::simulation::Simulation;
 use super::{active_tasks, object_plans, plan_with_tasks, stopped_tasks};
@@ -23,54 +22,61 @@ impl ControlApi {
     ) -> Result<ChangePlan, Error> {
         let risks = self.risks_of_node_update(&state, &node)?;
         let system = self.system.clone();
-        background::blocking(move || {
-            let id = node.id;
-            let mut ids = system.random();
-            let mut simulation = Simulation::new(&state, system.now(), &mut ids);
-            // A global service may start a task on the node even if it has none there now.
-            for service in state.services().filter(|service| service.spec.mode.is_global()) {
-                simulation.include(service);
-            }
-            let proxy_warning = last_proxy_warning(&state, &node);
-            if node.spec.availability == Availability::Drain {
-                simulation.end_migrations();
-            }
-            // Constraints see the role, which follows the spec a moment later.
-            let actions = [Action::Update(Node { role: node.spec.role, ..node }.into())];
-            let changed = simulation
-                .begin(&actions)
-                .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
-            let objects = object_plans(&state, &changed, &actions);
-            let after = simulation.run();
-            let node_services = state
-                .tasks_on_node(id)
-                .chain(after.tasks_on_node(id))
-                .filter_map(|task| state.service(task.service_id));
-            let services: BTreeMap<ServiceId, _> =
-                node_services.map(|service| (service.id, service)).collect();
-            let mut plan =
-                plan_with_tasks(&state, &after, &services.keys().copied().collect(), objects);
-            let stops = Stops::new(&state, system.now());
-            let mut objections = BTreeSet::new();
-            for service in services.values() {
-                let outages = outages(&state, &after, service, id);
-                let stopped = stopped_tasks(&state, &after, service.id);
-                let mut objects_to_outage = false;
-                for task in stopped.into_iter().filter(|task| task.node_id == Some(id)) {
-                    for objection in stops.objections(task, outages.first().cloned()) {
-                        objects_to_outage |= objection.kind == ObjectionKind::NoNode;
-                        objections.insert(objection);
-                    }
-                }
-                plan.warnings.extend(outages.into_iter().skip(usize::from(objects_to_outage)));
-            }
-            plan.objections = objections.into_iter().collect();
-            plan.warnings.extend(proxy_warning);
-            plan.warnings.sort_unstable();
-            Ok(ChangePlan { risks, ..plan })
-        })
-        .await
+        let plan = background::blocking(move || simulate_node(&state, node, &system)).await?;
+        Ok(ChangePlan { risks, ..plan })
     }
+}
+
+/// The plan for the change of a node, without its risks.
+pub(crate) fn simulate_node(
+    state: &State,
+    node: Node,
+    system: &System,
+) -> Result<ChangePlan, Error> {
+    let id = node.id;
+    let mut ids = system.random();
+    let mut simulation = Simulation::new(state, system.now(), &mut ids);
+    // A global service may start a task on the node even if it has none there now.
+    for service in state.services().filter(|service| service.spec.mode.is_global()) {
+        simulation.include(service);
+    }
+    let proxy_warning = last_proxy_warning(state, &node);
+    if node.spec.availability == Availability::Drain {
+        simulation.end_migrations();
+    }
+    // Constraints see the role, which follows the spec a moment later.
+    let actions = [Action::Update(Node { role: node.spec.role, ..node }.into())];
+    let changed = simulation
+        .begin(&actions)
+        .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
+    let objects = object_plans(state, &changed, &actions);
+    let after = simulation.run();
+    let tasks = state.tasks_on_node(id).chain(after.tasks_on_node(id));
+    let node_services = tasks.filter_map(|task| state.service(task.service_id));
+    let services: BTreeMap<ServiceId, _> =
+        node_services.map(|service| (service.id, service)).collect();
+    let mut plan = plan_with_tasks(state, &after, &services.keys().copied().collect(), objects);
+    let moving = crate::stops::moving_tasks(state, None);
+    let stops = Stops::new(state, system.now()).after(&moving);
+    let mut objections = BTreeSet::new();
+    let mut all_stopped = vec![];
+    for service in services.values() {
+        let mut outages = outages(state, &after, service, id);
+        let mut stopped = stopped_tasks(state, &after, service.id);
+        stopped.retain(|task| task.node_id == Some(id));
+        let stays_down = !outages.is_empty()
+            && stopped.iter().any(|task| task.status.state == TaskState::Running)
+            && !active_tasks(&after, service.id).values().any(|task| task.holds_resources());
+        let no_node = stays_down.then(|| outages.remove(0));
+        objections.extend(stopped.iter().flat_map(|task| stops.objections(task, no_node.clone())));
+        plan.warnings.extend(outages);
+        all_stopped.extend(stopped);
+    }
+    objections.extend(stops.lost_majorities(&all_stopped));
+    plan.objections = objections.into_iter().collect();
+    plan.warnings.extend(proxy_warning);
+    plan.warnings.sort_unstable();
+    Ok(plan)
 }
 
 /// The warning if this change of a node stops the last running proxy, which serves the routes.

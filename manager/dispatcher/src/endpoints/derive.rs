@@ -176,6 +176,10 @@ pub(super) fn task_endpoint(
     let side = service.map_or(Side::Stable, |service| service.side(task));
     let shared_address = shared_address(state, task, node);
     let has_address = shared_address.is_some() || task.spec.sidecar().is_none();
+    let early_clients = match early_clients(task) {
+        EarlyClients::All if side == Side::Withdrawn || !is_up(node) => EarlyClients::Itself,
+        clients => clients,
+    };
     Some(TaskEndpoint {
         task: id,
         service: task.service_id,
@@ -186,10 +190,9 @@ pub(super) fn task_endpoint(
         attachments,
         // A withdrawn task was a candidate of a spec that a later deployment has replaced.
         serving: side != Side::Withdrawn && has_address && is_serving(task, node),
-        early_clients: match early_clients(task) {
-            EarlyClients::All if side == Side::Withdrawn || !is_up(node) => EarlyClients::Itself,
-            clients => clients,
-        },
+        early_clients,
+        is_listed_early: early_clients == EarlyClients::All
+            && service.is_some_and(|service| !state.spread_set_of(service).is_empty()),
         // All tasks are equal, except in a trial: nodes then compute weights from the shares.
         weight: 1,
         // Without a share, as after a trial has passed, nodes treat all tasks alike.

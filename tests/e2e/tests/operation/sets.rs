@@ -77,3 +77,29 @@ fn members_spread_and_survive_a_failing_check() {
     let tasks = manager.run("service ps -q --no-trunc shop_db1");
     assert_eq!(tasks.trim(), member.task);
 }
+
+#[test]
+fn no_planned_stop_costs_the_majority() {
+    let Some(lab) = harness::swarm(1, 2) else { return };
+    let manager = lab.node(0);
+    deploy(&lab);
+    let node_of = |member: &str| {
+        let list = "service ps --filter desired-state=running --format {{.Node}}";
+        manager.run(&format!("{list} shop_{member}")).trim().to_owned()
+    };
+    let [first, second, third] = MEMBERS.map(node_of);
+    manager.run(&format!("node update --availability drain --move-volumes --wait {first}"));
+    assert_eq!(manager.run("service ls --format {{.Replicas}}"), "1/1\n1/1\n1/1\n");
+    let (crowded, other) = if node_of("db1") == second { (second, "db3") } else { (third, "db2") };
+    let drain = "node update --availability drain";
+    manager.refuses(&format!("{drain} {crowded}"), "cost their set its majority");
+
+    std::fs::remove_file(lab.dir().join("ready/db1")).unwrap();
+    manager.wait_printed("service ps --format {{.CurrentState}} shop_db1", "(unhealthy)");
+    manager.run(&format!("node update --availability active {first}"));
+    let volumes = manager.run(&format!("volume ls --quiet --node {}", node_of(other)));
+    let volume = volumes.lines().find(|name| name.contains(other)).unwrap();
+    let move_volume = format!("volume move {volume} --to {first}");
+    manager.refuses(&move_volume, "shop_db1.1 is down");
+    manager.run(&format!("{move_volume} --stop-anyway"));
+}

@@ -47,7 +47,7 @@ fn commands_follow_tasks_and_keep_their_data() {
     // From now on, only its volume ties the task to the worker.
     manager.run("service update -d --constraint-rm node.role==worker db");
 
-    // A drain warns that the task will wait. With `--plan`, the node stays active.
+    // A drain is refused, because the task would wait. With `--plan`, the node stays active.
     let warning =
         format!("service db will stay down: waiting for volume data on node {worker_name}");
     let drain = format!("node update --availability drain {worker_name}");
@@ -57,7 +57,8 @@ fn commands_follow_tasks_and_keep_their_data() {
         &format!("node inspect -f {{{{.Spec.Availability}}}} {worker_name}"),
         "active",
     );
-    succeeds(manager, &format!("{drain} --wait"), &warning);
+    manager.refuses(&format!("{drain} --yes"), "--move-volumes");
+    succeeds(manager, &format!("{drain} --wait --stop-anyway"), &warning);
     worker.refuses("inspect --type container db.1", "on a manager");
 
     // The node can be removed once it counts as down, and the task still waits for its volume.

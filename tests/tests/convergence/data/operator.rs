@@ -254,7 +254,12 @@ impl Operator {
             Command::Move(to) => {
                 let from = self.node(NodeChoice::Data);
                 let to = self.node(to);
-                self.call(api.move_volume(&volume, Some(from.as_str()), Some(to.as_str())))?;
+                self.call(api.move_volume(
+                    &volume,
+                    Some(from.as_str()),
+                    Some(to.as_str()),
+                    manager::control_api::Stopping::IfSafe,
+                ))?;
             }
             Command::CancelMove => _ = self.call(api.cancel_volume_move(&volume, any_source))?,
             Command::RunBackup => _ = self.call(api.run_backup(None))?,
@@ -333,7 +338,8 @@ impl Operator {
     fn set_availability(&self, id: NodeId, availability: Availability) {
         let state = self.manager.publish();
         if let Some(node) = state.node(id).filter(|node| node.spec.availability != availability) {
-            let spec = NodeSpec { availability, ..node.spec.clone() };
+            let mut spec = NodeSpec { availability, ..node.spec.clone() };
+            spec.labels.insert(types::service::labels::STOP_ANYWAY.to_owned(), String::new());
             self.call(self.api.update_node(id, node.meta.version, spec)).unwrap();
         }
     }

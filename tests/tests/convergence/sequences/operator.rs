@@ -211,9 +211,12 @@ impl Operator {
             }
             Command::StackRollback => self.call(self.api.roll_back_stack(STACK, None, dry_run)),
             Command::StackPromote => self.call(self.api.promote_stack(STACK, skips_all_steps)),
-            Command::MoveVolume(node) => {
-                self.call(self.api.move_volume(VOLUME, None, Some(&format!("n{node}"))))
-            }
+            Command::MoveVolume(node) => self.call(self.api.move_volume(
+                VOLUME,
+                None,
+                Some(&format!("n{node}")),
+                manager::control_api::Stopping::IfSafe,
+            )),
             Command::Drain(node) => {
                 self.update_node(node_id(node), |spec| spec.availability = Availability::Drain)
             }
@@ -334,6 +337,7 @@ impl Operator {
         let node = state.node(id).ok_or(ABSENT)?;
         let mut spec = node.spec.clone();
         edit(&mut spec);
+        spec.labels.insert(types::service::labels::STOP_ANYWAY.to_owned(), String::new());
         self.call(self.api.update_node(id, node.meta.version, spec))
     }
 }

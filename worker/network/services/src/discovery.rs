@@ -319,7 +319,7 @@ fn task_record(network: NetworkId, task: &TaskEndpoint) -> Option<TaskRecord> {
         names,
         addresses: attachment.addresses.iter().map(|address| address.addr()).collect(),
         node: Some(task.node),
-        is_serving: task.serving,
+        is_serving: task.serving || task.is_listed_early,
     })
 }
 

@@ -79,6 +79,7 @@ pub(crate) fn task(number: u128, node: u128, address: &str) -> TaskEndpoint {
         early_clients: EarlyClients::None,
         weight: 1,
         may_have_rival: false,
+        is_listed_early: false,
         shared_address: None,
         other_routes: vec![],
         is_candidate: false,

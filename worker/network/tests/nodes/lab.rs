@@ -416,6 +416,7 @@ impl Lab {
             early_clients: EarlyClients::None,
             weight: 1,
             may_have_rival: false,
+            is_listed_early: false,
             shared_address: None,
             other_routes: vec![],
             is_candidate: false,

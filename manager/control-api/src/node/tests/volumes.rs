@@ -88,6 +88,31 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
 }
 
 #[tokio::test]
+async fn stop_that_leaves_a_service_down_needs_the_override_or_a_reboot() {
+    for (label, value, is_accepted) in [
+        ("zone", "a", false),
+        ("swarm.stop-anyway", "false", false),
+        ("swarm.stop-anyway", "", true),
+        ("swarm.reboot", "active 3f2a", true),
+    ] {
+        let fixture = cluster().await;
+        let node = fixture.api.get_node("n2").unwrap().node;
+        let labels = [(label.to_owned(), value.to_owned())].into();
+        let spec = NodeSpec { availability: Availability::Drain, labels, ..NodeSpec::default() };
+        match fixture.api.update_node(node.id, node.meta.version, spec).await {
+            Ok(view) => {
+                assert!(is_accepted && !view.node.spec.labels.contains_key("swarm.stop-anyway"));
+            }
+            Err(error) => {
+                let text = error.to_string();
+                assert!(!is_accepted && text.contains("db will stay down"), "{label}: {text}");
+                assert!(text.contains("--move-volumes") && !text.contains("active"), "{text}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn node_removal_keeps_volumes_and_everything_of_other_nodes() {
     let fixture = cluster().await;
     fixture.set_node_state("n2", NodeState::Down).await;

@@ -1,6 +1,8 @@
 //! Tests the sequence of `shop_db`, the job `shop_migrate` and `shop_web`, with the orchestrator.
 //! A task is written as its service and version, such as `web2`.
 
+mod order;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -186,7 +188,7 @@ async fn change_warns_of_a_migration_whose_start_may_not_be_reported_yet() {
 }
 
 #[tokio::test]
-async fn rollback_runs_no_migration_and_waits_for_nothing() {
+async fn rollback_runs_no_migration_and_waits_for_none() {
     let fixture = with_second_migration_running().await;
     assert_eq!(end_migration(&fixture, TaskState::Complete).await, ["web2"]);
     deploy(&fixture, release(1, 3)).await;
@@ -540,36 +542,4 @@ async fn database_waits_for_the_running_migration_unless_it_must_stop_anyway() {
         };
         assert_eq!(started.first().unwrap(), "db2");
     }
-}
-
-#[tokio::test]
-async fn drain_keeps_a_migration_and_its_database_until_it_ends() {
-    let fixture = with_second_migration_running().await;
-    let node = fixture.api.get_node("n1").unwrap().node;
-    let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
-    let plan = fixture.api.plan_node_update("n1", spec.clone()).await.unwrap();
-    let awaited = plan.objections.iter().filter(|found| found.kind == ObjectionKind::Migration);
-    assert_eq!(Vec::from_iter(awaited.map(|found| &found.service)), ["shop_db", "shop_migrate"]);
-
-    let state = fixture.store.state();
-    let before = Vec::from_iter(state.tasks().filter(|task| task.holds_resources()));
-    fixture.api.update_node(node.id, node.meta.version, spec).await.unwrap();
-    let remaining = async || {
-        let state = fixture.store.state();
-        let mut orchestrator = Orchestrator::default();
-        orchestrator.resync(&state);
-        let system = &fixture.api.system;
-        let context =
-            &mut PlanContext { state: &state, now: system.now(), ids: &mut system.random() };
-        for action in orchestrator.plan(context).transactions.concat() {
-            fixture.commit(action).await;
-        }
-        let state = fixture.store.state();
-        let kept = before.iter().filter(|task| state.task(task.id).unwrap().is_runnable());
-        BTreeSet::from_iter(kept.map(|task| task.spec.container.hostname.as_str()))
-    };
-    assert_eq!(remaining().await, ["db1", "migrate2"].into());
-    let migration = state.migrating_tasks(&stored_service(&fixture, "shop_migrate"))[0];
-    fixture.commit(report(migration, TaskState::Complete)).await;
-    assert!(!remaining().await.contains("db1"));
 }

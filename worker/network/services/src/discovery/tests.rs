@@ -46,6 +46,7 @@ fn shop_task(network: NetworkId, service: ServiceId) -> TaskEndpoint {
         early_clients: types::endpoint_table::EarlyClients::None,
         weight: 1,
         may_have_rival: false,
+        is_listed_early: false,
         shared_address: None,
         other_routes: vec![],
         is_candidate: false,
@@ -116,4 +117,14 @@ fn service_name_exists_only_on_the_networks_of_the_service() {
     let dnsrr = ServiceEndpoint { mode: EndpointMode::Dnsrr, virtual_ips: vec![], ..service };
     let found = records_with(&networks, task, Some(dnsrr));
     assert_eq!(found[&front.id].sets[0].names, ["shop"]);
+}
+
+#[test]
+fn member_is_listed_before_it_is_healthy() {
+    let front = network(1, "front");
+    for is_listed_early in [false, true] {
+        let starting = TaskEndpoint { serving: false, ..shop_task(front.id, ServiceId::MIN) };
+        let records = records_with(&[&front], TaskEndpoint { is_listed_early, ..starting }, None);
+        assert_eq!(records[&front.id].sets[0].tasks[0].is_serving, is_listed_early);
+    }
 }

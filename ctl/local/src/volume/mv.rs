@@ -96,15 +96,18 @@ pub async fn empty_node(
     let mut tried = BTreeSet::new();
     let mut errors = vec![];
     loop {
-        let mut needed = needed_volumes(connection, node).await?.into_iter();
-        let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
-            Error::join(errors)?;
+        let needed = needed_volumes(connection, node).await?;
+        let Some(volume) = needed.iter().find(|volume| !tried.contains(*volume)).cloned() else {
+            // A move also fails if its volume is removed meanwhile, which leaves nothing to do.
+            errors.retain(|(volume, _)| needed.contains(volume));
+            Error::join(errors.into_iter().map(|(_, error)| error).collect())?;
             return Ok(tried);
         };
         if !stop_anyway {
             wait_for_members(connection, node).await?;
         }
         tried.insert(volume.clone());
+        let name = volume.clone();
         // With an empty `to`, the managers select the target node.
         let request = MoveVolumeRequest {
             volume,
@@ -115,7 +118,7 @@ pub async fn empty_node(
         match move_volume(connection, request, &mut tried).await {
             Ok(_) => {}
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
-            Err(error) => errors.push(error),
+            Err(error) => errors.push((name, error)),
         }
     }
 }

@@ -121,9 +121,9 @@ impl Deployer<'_> {
             self.cluster.dir.join("guest.yaml"),
             format!("services: {{idle: {service}}}\nvolumes: {{scratch: {{}}}}"),
         )?;
-        self.ctl(&format!(
-            "--context {key} stack deploy --resolve-image changed -c guest.yaml {stack}"
-        ))
+        // A prune can take the volume of the last job before its removal does.
+        let flags = "--accept left-data --resolve-image changed -c guest.yaml";
+        self.ctl(&format!("--context {key} stack deploy {flags} {stack}"))
     }
 
     /// Fails if the deployment fails for another reason, such as an outage.

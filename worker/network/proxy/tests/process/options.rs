@@ -47,9 +47,11 @@ async fn redirect_takes_one_step_and_keeps_path_and_query() {
     for (host, target) in [("w.test", "s.test"), ("x.test", "a.test"), ("*.y.test", "w.y.test")] {
         add_route(&mut node, host, "", |route| route.redirect = Some(target.into())).await;
     }
-    for (request, location) in
-        [("w.test//a?b=%20", "https://s.test//a?b=%20"), ("X.test.:80/", "http://a.test/")]
-    {
+    for (request, location) in [
+        ("w.test//a?b=%20", "https://s.test//a?b=%20"),
+        ("X.test.:80/", "http://a.test/"),
+        ("x.test/ä", "http://a.test/ä"),
+    ] {
         let response = get(request, "").await;
         assert_has(&response, "1.1 308");
         assert_eq!(header(&response, "location"), Some(location));

@@ -110,7 +110,8 @@ impl ControlApi {
             number: deployment.number,
             created_at: deployment.created_at,
             user: if reads_audit_log { deployment.user.clone() } else { String::new() },
-            restores: deployment.restores,
+            // A rollback has the settings of an earlier deployment, but data of its own.
+            restores: deployment.data.as_ref().map(|data| data.target).or(deployment.restores),
             is_automatic: deployment.is_automatic,
             outcome: entry.outcome,
             is_rejected: entry.is_rejected,

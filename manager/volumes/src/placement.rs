@@ -107,7 +107,10 @@ impl Volumes<'_> {
             });
             switching.map_or(Ok(()), |moving| {
                 let target = hostname(self.state, moving.to);
-                Err(Obstacle::Moving { volume: name.clone(), target })
+                Err(match moving.return_order() {
+                    Some(_) => Obstacle::Restoring { target },
+                    None => Obstacle::Moving { volume: name.clone(), target },
+                })
             })
         };
         if copies.is_empty() {

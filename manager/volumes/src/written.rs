@@ -57,11 +57,7 @@ impl Volumes<'_> {
     /// Whether a service of a stack says that a volume or a path needs no copy.
     #[must_use]
     pub fn needs_no_copy(&self, stack: &str, name: &str) -> bool {
-        self.state.services_of_stack(stack).any(|service| {
-            let spec = &service.spec;
-            spec.leaves_unsaved(name)
-                || (spec.leaves_out(name) && spec.written_paths().any(|path| path == name))
-        })
+        self.state.services_of_stack(stack).any(|service| service.spec.leaves_unsaved(name))
     }
 
     /// The nodes on which a service writes to a path. One of them stands for a network file system.

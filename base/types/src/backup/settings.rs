@@ -58,7 +58,7 @@ impl BackupSettings {
                 "exclude" => continue,
                 _ => {
                     return Err(format!(
-                        "unknown option {key:?}: valid are every, keep, pause, copy, failover, paths and exclude"
+                        "unknown option {key:?}: valid are every, keep, pause, copy, failover, paths and exclude, and an empty value ends the backups"
                     ));
                 }
             }

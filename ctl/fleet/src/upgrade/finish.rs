@@ -10,7 +10,9 @@ use super::Upgrade;
 #[boxed::local_future]
 pub(super) async fn run(flags: &Upgrade, connection: &Connection) -> Result<(), Error> {
     let backups = connection.control().list_backups(ListBackupsRequest::default()).await?;
-    output::line("The copies of a release will share their unchanged files with earlier ones.")?;
+    output::line(
+        "Once an upgrade is finished, a release only copies the files that have changed.",
+    )?;
     if !backups.address.is_empty() && !backups.saves_all {
         output::line("All that services write will be saved every hour, also without a label:")?;
         ctl_client::unnamed_data::print(connection).await?;

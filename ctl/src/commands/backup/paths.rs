@@ -92,7 +92,9 @@ async fn try_print_new(
         }
     }
     if is_any_saved {
-        output::note("To leave out a path, add exclude=PATH to the options of the backups.");
+        output::note(
+            "To leave out a mount, name its path in the container in the label swarm.unsaved.",
+        );
     }
     Ok(())
 }

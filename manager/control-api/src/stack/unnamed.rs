@@ -8,7 +8,7 @@ use types::ServiceSpec;
 use types::container_spec::DISPOSABLE_PATHS;
 use types::container_spec::{Mount, MountKind, clean_path};
 use types::deployer::CONFINED_LABEL;
-use types::service::labels::{BACKUP, BACKUP_IF_UNNAMED, DISPOSABLE};
+use types::service::labels::{BACKUP, BACKUP_IF_UNNAMED, DISPOSABLE, UNSAVED};
 use types::stack::STACK_LABEL;
 use types::stack::volumes::{Derived, FROM_IMAGE_LABEL, unnamed_volume};
 use types::update::UpdateOrder;
@@ -37,7 +37,7 @@ impl ControlApi {
             return None;
         }
         *spec = named;
-        warning
+        warning.or_else(|| unmatched_unsaved(spec))
     }
 
     /// Names the volumes of a spec whose image is resolved. `stored` is the spec that it replaces.
@@ -133,4 +133,17 @@ fn is_unnamed(mount: &Mount) -> bool {
 
 fn target_of(mount: &Mount) -> String {
     clean_path(&mount.target)
+}
+
+/// The warning for an entry of the label [`UNSAVED`] that is no mount, so that it leaves nothing out.
+fn unmatched_unsaved(spec: &ServiceSpec) -> Option<String> {
+    let mut targets = spec.labels.get(UNSAVED)?.split(',').map(str::trim);
+    let is_unmatched =
+        |path: &&str| !path.is_empty() && spec.task.container.mount_at(path).is_none();
+    let path = targets.find(is_unmatched)?;
+    Some(format!(
+        "service {} has no mount at {path:.70?}: the label {UNSAVED} takes paths in the container, \
+         with commas between them",
+        spec.name
+    ))
 }

@@ -36,6 +36,11 @@ impl VolumeStore {
         let mut entries = self.shared.trash.records().into_iter().map(|record| record.entry);
         let entry = entries.find(is_wanted).ok_or_else(|| Error::NoEntry(id.to_owned()))?;
         let name = new_name.unwrap_or(&entry.volume);
+        if name.starts_with('/') && new_name.is_none() {
+            let reason = "its copy only returns with `swarmctl rollback --data`, or as a volume with \
+                          --as NAME";
+            return Err(Error::RefusedPath { path: name.to_owned(), reason: reason.to_owned() });
+        }
         let confined_to = entry.stack.as_deref().filter(|_| deployer.is_some());
         if let Some(stack) = confined_to {
             check_confined(stack, &entry, name, self.shared.lock().volumes.get(name))?;

@@ -89,6 +89,7 @@ impl Report {
                 None => self.backups.done.push(name),
             }
         }
+        self.volumes.done.sort_unstable();
         let pause = (response.pause_nanos > 0).then(|| Duration::from_nanos(response.pause_nanos));
         self.pause = self.pause.max(pause);
     }

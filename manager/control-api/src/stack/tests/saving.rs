@@ -1,7 +1,7 @@
 //! The data that a deployment lets its client save first.
 
 use types::deployment::ReturnedVolume;
-use types::service::labels::UNSAVED;
+use types::service::labels::{BACKUP, UNSAVED};
 use types::stack::Rules::Docker;
 use types::stack::saving::{SavedData, Storage};
 
@@ -74,5 +74,17 @@ async fn label_names_data_that_needs_no_copy() {
     accept(&fixture, request(Docker, &["d=/d"])).await;
     let mut next = DeployStack { saving: stopping(None), ..request(Docker, &["d=/d", ""]) };
     next.spec.services[0].labels.insert(UNSAVED.to_owned(), "/other, /d/".to_owned());
-    assert_eq!(accept(&fixture, next).await.saving, None);
+    let plan = accept(&fixture, next).await;
+    assert_eq!(plan.saving, None);
+    assert!(plan.warnings.iter().any(|text| text.contains("no mount at \"/other\"")), "{plan:?}");
+}
+
+#[tokio::test]
+async fn path_without_backups_still_gets_its_copy() {
+    let fixture = swarm().await;
+    accept(&fixture, request(Docker, &["@n2 /srv/a=/a"])).await;
+    let mut service = Service::clone(&stored_service(&fixture, "s_1"));
+    service.spec.labels.insert(BACKUP.to_owned(), "every=1h,paths=off".to_owned());
+    fixture.commit(Action::Update(service.into())).await;
+    assert!(!volumes::Volumes::new(&fixture.store.state()).needs_no_copy("s", "/srv/a"));
 }

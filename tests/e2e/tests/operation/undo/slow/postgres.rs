@@ -159,7 +159,7 @@ impl Shop {
         );
         assert_eq!(number(), harmful + 1, "{name}");
         let last = history(self.manager()).pop().unwrap();
-        assert_eq!(last, "succeeded:rollback to 1 with data", "{name}");
+        assert!(is_completed_return(&last), "{name}: {last}");
         assert_eq!(replaced_count(self.manager()), 2, "{name}");
     }
 
@@ -192,10 +192,14 @@ impl Shop {
                 ensure!(repeated.code == 0, repeated.text());
             }
             let last = history(self.manager()).pop().unwrap();
-            ensure!(last == "succeeded:rollback to 1 with data", last);
+            ensure!(is_completed_return(&last), last);
             Ok(())
         });
     }
+}
+
+fn is_completed_return(entry: &str) -> bool {
+    entry.starts_with("succeeded:rollback to") && entry.ends_with("with data")
 }
 
 fn check_returns(file_system: FileSystem) {

@@ -9,6 +9,7 @@ use types::dependency::{Dependency, DependencyCondition};
 use types::deployment::{Outcome, Stage, Working};
 use types::node::NodeState;
 use types::service::{JobIteration, ServiceMode};
+use types::stack::STACK_LABEL;
 use types::task::RestartCondition;
 use types::update::UpdateState;
 use types::{NodeId, Service, Task, TaskState};
@@ -59,6 +60,9 @@ impl State {
         // The run of a migration in a sequence only concerns the versions in that sequence, and no
         // run concerns a version that works.
         self.unmet_condition(service, |dependency, needed| {
+            if self.is_returned_peer(service, needed) {
+                return false;
+            }
             let is_in_sequence = needed.is_migration() && needed.rollout().queued_at.is_set();
             dependency.condition != DependencyCondition::Completed
                 || match working {
@@ -67,6 +71,14 @@ impl State {
                     Working::Spec => !is_in_sequence && dependency.restart,
                 }
         })
+    }
+
+    /// Whether both services are members of a set whose data has returned. As after a power cut, none
+    /// of them may become healthy without the others.
+    fn is_returned_peer(&self, service: &Service, other: &Service) -> bool {
+        let stack = service.spec.labels.get(STACK_LABEL).and_then(|name| self.stack_by_name(name));
+        stack.and_then(|stack| stack.deployment.as_ref()).is_some_and(|last| last.data.is_some())
+            && self.set_of(service).iter().any(|member| member.id == other.id)
     }
 
     /// A direct or indirect dependency that still returns in the same rollback. One that has failed

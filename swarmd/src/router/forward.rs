@@ -30,6 +30,7 @@ use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 
 const LOAD_AS: &str = "Images/LoadAs";
 const SAVE: &str = "Images/Save";
+const ADVANCE_SAVE: &str = "Volumes/AdvanceSave";
 const COMPARE_FILES: &str = "Volumes/CompareFiles";
 const LIST_TRASH: &str = "Volumes/ListTrash";
 const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
@@ -139,9 +140,10 @@ impl ContainerRouter {
                 confined.find_own_container(key)
             }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
-            (REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH | SAVE_VOLUMES, None) => {
-                confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
-            }
+            (
+                REMOVE_OF_STACK | LIST_TRASH | RESTORE_FROM_TRASH | SAVE_VOLUMES | ADVANCE_SAVE,
+                None,
+            ) => confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self")),
             (COMPARE_FILES | STAGE_FILES, None) => {
                 confined.find_files_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
             }

@@ -79,10 +79,6 @@ fn text(plan: &ChangePlan, write_table: fn(&[Vec<String>]) -> String) -> String 
     let starts = count(TaskEffect::Start);
     let waits = count(TaskEffect::Wait);
     let kept = plan.kept_tasks;
-    // The plan of a return names the data, and says in its target that all tasks stop.
-    if plan.objects.iter().any(|object| object.kind == "volume") && plan.target.is_some() {
-        return format!("{page}\nNothing was changed.\n");
-    }
     let summary = format!("{starts} start, {stops} stop, {waits} wait, {kept} continue");
     format!("{page}\nTasks: {summary}. Nothing was changed.\n")
 }

@@ -3,6 +3,7 @@
 
 mod choice;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
@@ -13,7 +14,7 @@ use proto::control::RollbackStackDataRequest;
 use proto::control::list_deployments_request::Of;
 use tokio::time::Instant;
 use tonic::Code;
-use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
+use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
 use types::deployment::ReturnedVolume;
 use types::deployment::data::{DataProgress, DataRollback};
 use types::{ChangePlan, Timestamp};
@@ -122,8 +123,15 @@ impl<'c> DataReturn<'c> {
     pub(crate) fn plan(&self) -> ChangePlan {
         let mut plan = self.rollback.plan.clone();
         plan.target = Some(self.headline());
-        // The tasks only show the stop, and not the start that follows it.
-        plan.tasks.clear();
+        // The managers only plan the stop, and not the start that follows it.
+        let staying = BTreeSet::from_iter(self.rollback.plan.services());
+        let stopped = self.rollback.plan.tasks.iter().filter(|task| {
+            let service = task.name.rsplit_once('.').map_or("", |(service, _slot)| service);
+            task.effect == TaskEffect::Stop && staying.contains(service)
+        });
+        let started = |task: &TaskPlan| TaskPlan { effect: TaskEffect::Start, ..task.clone() };
+        plan.tasks.extend(stopped.map(started));
+        plan.tasks.sort_by(|left, right| left.name.cmp(&right.name));
         // All services stop. Only those with other settings are listed.
         plan.objects
             .retain(|object| object.effect != ObjectEffect::Update || !object.fields.is_empty());

@@ -2,6 +2,7 @@
 
 mod report;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -74,7 +75,14 @@ impl SaveData {
                 meeting,
             };
             let connection = connection.on_node(id.as_str());
-            NodeSave { id, hostname, connection, request, ended: CancellationToken::new() }
+            NodeSave {
+                id,
+                hostname,
+                connection,
+                request,
+                ended: CancellationToken::new(),
+                failed_step: Cell::default(),
+            }
         }));
         let running = join_all(saves.iter().map(NodeSave::run));
         let (responses, ()) = tokio::join!(running, take_steps_together(&saves));
@@ -102,6 +110,7 @@ struct NodeSave<'a> {
     request: SaveVolumesRequest,
     /// Canceled when the node has responded, or when one of its steps has failed.
     ended: CancellationToken,
+    failed_step: Cell<Option<Error>>,
 }
 
 impl NodeSave<'_> {
@@ -111,7 +120,8 @@ impl NodeSave<'_> {
         let _ending = self.ended.drop_guard_ref();
         let call =
             async { Ok::<_, Error>(self.connection.volumes()?.save(self.request.clone()).await?) };
-        match self.ended.run_until_cancelled(call).await {
+        let result = self.ended.run_until_cancelled(call).await;
+        match result.or_else(|| self.failed_step.take().map(Err)) {
             Some(Ok(response)) => Ok(response),
             Some(Err(error)) if !error.has_code(Code::Unavailable) => Err(error.to_string()),
             Some(Err(_)) | None => Err(format!("node {} does not respond", self.hostname)),
@@ -128,6 +138,7 @@ impl NodeSave<'_> {
         if let Some(Err(error)) = self.ended.run_until_cancelled(call).await
             && !error.has_code(Code::Unimplemented)
         {
+            self.failed_step.set(Some(error));
             self.ended.cancel();
         }
     }

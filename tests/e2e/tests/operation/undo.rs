@@ -205,3 +205,21 @@ fn recorded_copies_of_two_nodes_return_twice_and_after_a_move() {
     laptop.refuses("rollback --data --yes --to 1", "no longer in the trash");
     assert_eq!(shell("busybox cat /data/row"), ["again\n"; 2]);
 }
+
+#[test]
+fn deployer_saves_and_returns_the_volumes_of_two_nodes() {
+    let Some(lab) = swarm() else { return };
+    let ci =
+        Laptop::of_deployer(&lab, "shop", "--stack shop --allow image=busybox --allow managers");
+    let file = SPREAD
+        .replace("PATH", "files")
+        .replace("{data: {}}", "{data: {}, files: {}}")
+        .replace("0s}}\n  files", "0s}, placement: {constraints: [node.role==manager]}}\n  files");
+    let [_, output] = ["1", "2"].map(|version| {
+        ci.write("compose.yaml", &file.replace("VERSION", version));
+        ci.run("deploy")
+    });
+    assert!(output.contains("Saved shop_data, shop_files"), "{output}");
+    ci.run("rollback --data --yes");
+    assert_eq!(history(lab.node(0))[2], "succeeded:rollback to 1 with data");
+}

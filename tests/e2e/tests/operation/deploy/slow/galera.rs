@@ -99,7 +99,8 @@ fn members_return_from_a_release_with_their_data() {
     galera.query(MEMBERS[0], "CREATE TABLE kept (id int PRIMARY KEY) SELECT 7 AS id").unwrap();
     let file = std::fs::read_to_string(galera.laptop.dir.join("compose.yaml")).unwrap();
     galera.laptop.write("compose.yaml", &file.replace("sh /writer.sh", "sh /writer.sh 2"));
-    assert!(galera.laptop.run(DEPLOY).contains("Saved galera_g1, galera_g2, galera_g3"));
+    let output = galera.laptop.run(DEPLOY);
+    assert!(output.contains("galera_g1, galera_g2, galera_g3 ("), "{output}");
     galera.wait_until_whole();
     let fewest = format!("SELECT min(members) FROM notes WHERE id > {first}");
     assert_eq!(galera.query(MEMBERS[0], &fewest).unwrap().trim(), "3");

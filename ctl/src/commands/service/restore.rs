@@ -1,6 +1,7 @@
 //! `swarmctl service restore`: brings back the volumes of a service from its backup.
 
 mod choice;
+mod lost;
 pub(super) mod release;
 mod since;
 
@@ -71,7 +72,7 @@ pub(crate) struct Restore {
     /// Create the volumes as NAME.restored-ID, and leave the service alone
     #[arg(long)]
     copy: bool,
-    /// Restore every task with a backup whose data is on no ready node
+    /// Restore every task with a backup whose data is on no ready node, except for members of a running set
     #[arg(long, conflicts_with_all = ["service", "snapshot", "slot", "copy", "from_service", "rename_volume"])]
     lost: bool,
     /// Restore every service of a stack that has a backup; with --lost, only the lost ones
@@ -92,11 +93,14 @@ pub(crate) struct Restore {
 impl Restore {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let slots = self.slots(&connection).await?;
+        let mut slots = self.slots(&connection).await?;
         if slots.is_empty() {
             return Ok(output::line(
                 "No service with a backup has lost its data. A lost node is still Ready for some seconds.",
             )?);
+        }
+        if self.lost {
+            slots = lost::without_members(&connection, slots).await?;
         }
         let mut switched_off = BTreeSet::new();
         let mut restored = vec![];
@@ -104,7 +108,7 @@ impl Restore {
         let mut errors = vec![];
         for (key, slot) in slots {
             // The restore of another service may have brought back the same volumes.
-            if self.lost && !lost_slots(&connection).await?.contains(&(key.clone(), slot)) {
+            if self.lost && !lost::slots(&connection).await?.contains(&(key.clone(), slot)) {
                 continue;
             }
             let mut request = RestoreServiceRequest {
@@ -151,7 +155,7 @@ impl Restore {
         if let Some(key) = &self.service {
             return Ok(vec![(key.clone(), self.slot.unwrap_or(0))]);
         }
-        let Some(stack) = &self.stack else { return lost_slots(connection).await };
+        let Some(stack) = &self.stack else { return lost::slots(connection).await };
         let mut slots = vec![];
         for view in ls::list(connection).await?.backups {
             // The slots that a service has given up are not restored.
@@ -171,7 +175,7 @@ impl Restore {
             )));
         }
         if self.lost {
-            let lost = lost_slots(connection).await?;
+            let lost = lost::slots(connection).await?;
             slots.retain(|slot| lost.contains(slot));
         }
         Ok(slots)
@@ -377,13 +381,6 @@ async fn is_starting(
     Ok(wanted.any(|task| {
         task.status.state != TaskState::Running || volume_move.tasks.contains(&task.id)
     }))
-}
-
-/// The services and slots with a backup whose data is on no ready node.
-async fn lost_slots(connection: &Connection) -> Result<Vec<(String, u64)>, Error> {
-    let lost = ls::list(connection).await?.backups.into_iter().filter(|view| view.is_lost);
-    ctl_client::connection::stale::check_confirmed()?;
-    Ok(lost.map(|view| (view.service, view.record.subject.slot)).collect())
 }
 
 /// Names the last confirmed backup, if a restore has taken an earlier snapshot.

@@ -16,7 +16,7 @@ use types::volume::is_valid_volume_name;
 use types::{Service, Task, TaskState, Timestamp};
 
 use super::since::Changes;
-use super::{Restore, lost_slots};
+use super::{Restore, lost};
 use crate::commands::backup::ls;
 
 /// The longest delay of a restore for a listing that only improves its notes.
@@ -152,7 +152,7 @@ impl Restore {
             && tasks
                 .iter()
                 .any(|task| task.slot == number && task.status.state == TaskState::Running)
-            && !lost_slots(connection).await?.contains(&(name.clone(), number));
+            && !lost::slots(connection).await?.contains(&(name.clone(), number));
         Ok(Slot { service, number, is_running })
     }
 }

@@ -281,7 +281,12 @@ impl PathCheck<'_> {
                     names(state, &rivals)
                 );
                 let remedy = "select another node with --node";
-                draft.changes.risks.push(self.risk(RiskKind::SplitVolume, problem, remedy));
+                // A reader, such as a monitor of its machine, cannot make the copies diverge.
+                if used.access == Access::Write {
+                    draft.changes.risks.push(self.risk(RiskKind::SplitVolume, problem, remedy));
+                } else {
+                    draft.changes.warnings.push(format!("{problem}: {remedy}"));
+                }
             }
         } else if !holders.is_empty() {
             // Each member of a set has its own directory, and a new member starts with an empty one.

@@ -59,6 +59,15 @@ async fn new_stack_gets_the_node_with_its_paths() {
 }
 
 #[tokio::test]
+async fn copies_of_a_path_are_only_a_risk_for_a_writer() {
+    let fixture = swarm().await;
+    for (service, risks) in [("/m=/m", 1), ("/m=/m ro", 0)] {
+        let request = DeployStack { dry_run: true, ..surveyed(&[service], ["", "/m", "/m"]) };
+        assert_eq!(accept(&fixture, request).await.risks.len(), risks, "{service}");
+    }
+}
+
+#[tokio::test]
 async fn missing_path_is_only_created_if_all_nodes_have_answered() {
     let fixture = swarm().await;
     let creating = |answers| {

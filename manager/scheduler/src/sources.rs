@@ -11,7 +11,8 @@ use types::fitness::DiskState;
 use types::stack::home::{Access, NodePath, Survey as Answers};
 use types::{NodeId, Service, ServiceId, Task, TaskId};
 use volumes::{
-    Bond, Group, Placement, Volumes, asks_to_spread, has_volumes, runs_on_one_node, written_binds,
+    Bond, Group, Obstacle, Placement, Volumes, asks_to_spread, has_volumes, runs_on_one_node,
+    written_binds,
 };
 
 use crate::filter::{Requirements, is_ready};
@@ -268,7 +269,9 @@ impl<'s> Selection<'_, 's> {
     fn common_data(&self, users: &[&'s Service]) -> Option<Placement> {
         let placements =
             users.iter().filter_map(|user| self.volumes.placement_of_member(user, None));
-        placements.reduce(Placement::and)
+        // A volume that no node has is a risk of the deployment, and says nothing about its node.
+        let exists = |data: &Placement| !matches!(data.obstacle, Some(Obstacle::External { .. }));
+        placements.filter(exists).reduce(Placement::and)
     }
 
     fn select(&mut self, users: &[&'s Service], wish: Option<NodeId>) -> Result<NodeId, NoNode> {

@@ -6,6 +6,7 @@ use scheduler::NoNode;
 use store::{Kind, State};
 use types::constraint::all_match;
 use types::container_spec::Mount;
+use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 use types::stack::volumes::{Derived, is_member_volume};
 use types::volume::allows_many_writers;
@@ -51,6 +52,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
             })
         });
         draft.problems.extend(problem);
+        draft.changes.risks.extend(paths.external_risk(stored, service));
         if is_tied_unawares(spec) && !stored.is_some_and(|old| is_tied_unawares(&old.spec)) {
             draft.changes.warnings.push(format!(
                 "all replicas of service {} run on one node, because they share local files: to \
@@ -164,6 +166,22 @@ impl Paths<'_> {
                 nodes.join(", ")
             )
         })
+    }
+
+    /// The files of a service would go to a node before the external volume that they must follow.
+    fn external_risk(&self, stored: Option<&Service>, service: &Service) -> Option<Risk> {
+        let ServiceSpec { name, task, .. } = &service.spec;
+        task.container.mounts.iter().find(|mount| task.is_project_path(mount))?;
+        let obstacle = self.volumes.placement_of_member(service, None)?.obstacle?;
+        let Obstacle::External { volume } = &obstacle else { return None };
+        let has_it =
+            |old: &Service| named_volumes(&old.spec.task).any(|mount| mount.source == *volume);
+        let problem =
+            format!("service {name} needs the external volume {volume}, which no node has");
+        let remedy =
+            format!("correct its name, or run `swarmctl volume create --node NODE {volume}`");
+        (!stored.is_some_and(has_it))
+            .then(|| Risk::new(RiskKind::LeftData, name, volume, problem, &remedy))
     }
 
     fn node_problem(&self, mount: &Mount) -> Option<String> {

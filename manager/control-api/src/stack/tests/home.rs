@@ -68,6 +68,17 @@ async fn copies_of_a_path_are_only_a_risk_for_a_writer() {
 }
 
 #[tokio::test]
+async fn files_without_their_external_volume_have_a_plan_with_a_risk() {
+    let fixture = swarm().await;
+    let mut request = DeployStack { dry_run: true, ..request(Compose, &["rows=/d s.files=/f"]) };
+    let task = Arc::make_mut(&mut request.spec.services[0].task);
+    task.container.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
+    task.container.mounts[0].volume.labels.clear();
+    let risks = accept(&fixture, request).await.risks;
+    assert!(risks.iter().any(|risk| risk.problem.contains("external volume rows")), "{risks:?}");
+}
+
+#[tokio::test]
 async fn missing_path_is_only_created_if_all_nodes_have_answered() {
     let fixture = swarm().await;
     let creating = |answers| {

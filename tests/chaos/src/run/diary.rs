@@ -17,7 +17,7 @@ use super::cluster::Cluster;
 
 const PORT: u16 = 8083;
 const STEP_PAUSE: Duration = Duration::from_secs(2);
-const DEPLOY: &str = "stack deploy -q --resolve-image changed";
+const DEPLOY: &str = "deploy -q --resolve-image changed";
 
 /// A step is repeated until it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ impl<'a> Diary<'a> {
             .replace("$PORT", &PORT.to_string());
         let file = self.dir.join("compose.yaml");
         std::fs::write(&file, text)?;
-        self.ctl(&format!("{DEPLOY} {flags} -c {} diary", file.display())).map(drop)
+        self.ctl(&format!("{DEPLOY} {flags} -f {} diary", file.display())).map(drop)
     }
 
     fn ctl(&self, line: &str) -> Result<String> {

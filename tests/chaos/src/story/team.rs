@@ -246,7 +246,8 @@ impl<'a> Team<'a> {
     }
 
     fn change(&mut self, verb: Verb, command: &str) -> Result<()> {
-        let plan = (verb != Verb::Twice).then(|| self.succeed(&format!("{command} --plan")));
+        let preview = format!("{} --plan", command.replace(" --wait ", " "));
+        let plan = (verb != Verb::Twice).then(|| self.succeed(&preview));
         let plan = plan.transpose()?;
         let before = self.running_tasks()?;
         if verb != Verb::Plan {

@@ -25,6 +25,7 @@ mod progress;
 mod promote;
 mod ps;
 mod question;
+mod renamed;
 mod report;
 mod request;
 mod rm;

@@ -112,6 +112,23 @@ fn each_risk_needs_consent_by_its_kind() {
 }
 
 #[test]
+fn renamed_directory_starts_no_second_stack_beside_its_data() {
+    let shop = Shop::new("volumes: ['old:/data']");
+    shop.exits(0, "deploy -d");
+    let file = std::fs::read_to_string(shop.parent.path().join("shop/compose.yaml")).unwrap();
+    std::fs::create_dir(shop.parent.path().join("store")).unwrap();
+    let deploy = "deploy -d -f ../store/compose.yaml";
+    shop.write("../store/compose.yaml", &file);
+    let refusal = shop.exits(FAILURE, deploy);
+    assert!(refusal.contains("\"name: shop\"") && refusal.contains("left-data"), "{refusal}");
+    for other in [file.replace("web:1", "wiki:1"), format!("name: store\n{file}")] {
+        shop.write("../store/compose.yaml", &other);
+        let plan = shop.exits(0, "deploy --plan -f ../store/compose.yaml");
+        assert!(!plan.contains("starts empty"), "{plan}");
+    }
+}
+
+#[test]
 fn file_without_its_sources_runs_the_published_image() {
     let shop = Shop::new("build: {dockerfile: docker/Dockerfile.web}");
     shop.prints("deploy -d", "using the image web:1 without a build");

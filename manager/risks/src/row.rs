@@ -174,13 +174,27 @@ impl<'s> Past<'s> {
 
     pub(crate) fn volumes_on(node: &'s Node, is_wanted: impl Fn(&str) -> bool) -> Vec<Self> {
         let listed = node.description.iter().flat_map(|description| &description.volumes);
-        let rows = listed.filter(|volume| is_wanted(&volume.name)).map(|volume| Self {
-            node,
-            source: &volume.name,
-            volume: Some(volume),
-            layouts: volume.layouts.iter().collect(),
+        let wanted = listed.filter(|volume| is_wanted(&volume.name));
+        wanted.map(|volume| Self::of_volume(node, volume)).collect()
+    }
+
+    /// The volumes that a prune has moved to the trash. A prune gives no data up.
+    pub(crate) fn pruned(state: &'s State) -> impl Iterator<Item = Self> {
+        let noted = state.nodes().flat_map(|node| {
+            let notes = node.description.iter().flat_map(|known| &known.unlisted_volumes);
+            notes.map(move |volume| Self::of_volume(node, volume))
         });
-        rows.collect()
+        noted.filter(Self::is_pruned)
+    }
+
+    fn of_volume(node: &'s Node, volume: &'s NodeVolume) -> Self {
+        let layouts = volume.layouts.iter().collect();
+        Self { node, source: &volume.name, volume: Some(volume), layouts }
+    }
+
+    pub(crate) fn is_pruned(&self) -> bool {
+        let mut names = self.node.description.iter().flat_map(|known| &known.pruned_volumes);
+        names.any(|name| name == self.source)
     }
 
     /// The names of the services that have used it last, even if they were removed since.

@@ -95,7 +95,11 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         let is_replaced = copy.notes.is_some_and(|notes| notes.imported_at < volume.imported_at)
             && volumes.arrival(&volume.name, stored.id).is_none()
             && volumes.is_awaited(&volume.name, stored.id);
-        for slot in copy.last_slots() {
+        // A pruned volume returns from the trash with its notes.
+        let returned =
+            || stored_notes(stored, &volume.name).filter(|_| volume.imported_at.is_set());
+        let notes = copy.notes.or_else(returned);
+        for slot in notes.iter().flat_map(|notes| &notes.slots) {
             if !is_replaced && !slots.contains(slot) {
                 slots.push(slot.clone());
             }
@@ -104,7 +108,7 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
         slots.truncate(LAST_SLOTS_MAX);
         slots.sort();
         volume.slots = slots;
-        let layouts = last_layouts(stored, volume, copy.notes, tasks, &images);
+        let layouts = last_layouts(stored, volume, notes, tasks, &images);
         let bytes: usize = layouts.iter().map(stored_bytes).sum();
         volume.layouts.clear();
         if !volume.is_shared && bytes <= free_bytes.min(VOLUME_LAYOUT_BYTES_MAX) {
@@ -112,6 +116,11 @@ fn note_slots(volumes: &Volumes<'_>, stored: &Node, new: &mut NodeDescription) {
             volume.layouts = layouts;
         }
     }
+}
+
+fn stored_notes<'n>(node: &'n Node, name: &str) -> Option<&'n NodeVolume> {
+    let description = node.description.as_ref()?;
+    description.volumes.iter().chain(&description.unlisted_volumes).find(|notes| notes.name == name)
 }
 
 /// For each service in the slots of a volume, the layouts of its latest task, or else the stored ones.
@@ -228,7 +237,9 @@ impl Volumes<'_> {
                 self.open_moves_of(name, node.id).find(|moving| !moving.phase.is_decided());
             self.copy(name, undecided.map_or(node.id, |moving| moving.from)).notes
         };
-        names.into_iter().filter_map(notes).cloned().collect()
+        let pruned = new.pruned_volumes.iter().filter(|name| !names.contains(name));
+        let of_pruned = pruned.filter_map(|name| stored_notes(node, name));
+        names.iter().copied().filter_map(notes).chain(of_pruned).cloned().collect()
     }
 
     /// Whether a move has brought a volume to a node that only misses it because of an earlier move,

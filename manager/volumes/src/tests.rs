@@ -272,6 +272,30 @@ fn slot_finds_its_own_copy_after_its_tasks_are_gone() {
 }
 
 #[test]
+fn pruned_volume_keeps_its_notes_until_it_returns() {
+    let mut world = World::new(mounting("db"));
+    let task = world.add_task(1, Some(1));
+    world.describe(1, &["db"], Occasion::Change);
+    world.remove(ObjectId::Task(task.id));
+    let mut report = |volumes, pruned_volumes| {
+        let mut node = Node::clone(world.state.node(id(1)).unwrap());
+        let mut new = node.description.clone().unwrap();
+        new.volumes = volumes;
+        new.pruned_volumes = pruned_volumes;
+        note_description(&world.state, &node, &mut new, Occasion::Change);
+        node.description = Some(new.clone());
+        world.apply(Action::Update(node.into()));
+        [new.volumes, new.unlisted_volumes].map(|list| list.first().map(|notes| notes.slots.len()))
+    };
+    for _ in 0..2 {
+        assert_eq!(report(vec![], vec!["db".to_owned()]), [None, Some(1)]);
+    }
+    let imported_at = Timestamp::from_secs(9);
+    let restored = NodeVolume { name: "db".to_owned(), imported_at, ..NodeVolume::default() };
+    assert_eq!(report(vec![restored], vec![]), [Some(1), None]);
+}
+
+#[test]
 fn only_copy_is_reserved_for_the_first_slot() {
     let mut spread = mounting("db");
     Arc::make_mut(&mut spread.spec.task).placement.max_replicas = 1;

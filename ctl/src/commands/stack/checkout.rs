@@ -26,7 +26,7 @@ use super::question::confirm_risks;
 use super::request::{DeployFlags, plan_or_problems, set_spec};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer, specs};
-use super::{commit, failure, survey};
+use super::{commit, failure, renamed, survey};
 
 /// The Compose files that the options of a command name.
 pub(super) struct FileSource<'a> {
@@ -71,6 +71,11 @@ impl FileSource<'_> {
             flags.rename_for_deployer(&mut project);
         } else {
             predecessors = Predecessors::find(host, &connection, &project, &deployed).await?;
+            if is_named_by_directory && deployed.is_empty() {
+                predecessors
+                    .risks
+                    .extend(renamed::find(&connection, &project.stack(), &notes).await?);
+            }
         }
         if host.role()? != Some(ClientRole::Deployer) && rules == Rules::Compose {
             survey = survey::of_new_paths(&connection, &project.stack(), &deployed).await?;

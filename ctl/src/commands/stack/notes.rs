@@ -50,6 +50,11 @@ impl Notes {
         self.earlier.directory.is_some()
     }
 
+    /// Whether these files and those of another stack are known to be from different Git projects.
+    pub(super) fn is_of_other_repository(&self, other: &FileNotes) -> bool {
+        other.repository.zip(self.present.repository).is_some_and(|(other, own)| other != own)
+    }
+
     /// The warning if the files seem to be another application than the `deployed` one. Another
     /// directory alone says nothing, because each checkout of a project has its own.
     pub(super) fn other_application(
@@ -110,7 +115,7 @@ fn displaced<'d>(project: &Project, deployed: &'d [ServiceSpec]) -> Option<BTree
 }
 
 /// The last part of an image's name, which stays with another version and another registry.
-fn program(image: &str) -> Option<&str> {
+pub(super) fn program(image: &str) -> Option<&str> {
     image.rsplit('/').next()?.split([':', '@']).next()
 }
 

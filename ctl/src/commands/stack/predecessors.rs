@@ -33,7 +33,7 @@ const CONCURRENT_NODES_MAX: usize = 32;
 /// The containers and data that the nodes have of the application of a new stack.
 #[derive(Default)]
 pub(super) struct Predecessors {
-    /// Of the containers that `compose up` has created.
+    /// Of the containers that `compose up` has created, and of the stack of a renamed directory.
     pub(super) risks: Vec<Risk>,
     /// The nodes on which dockerd has the project.
     pub(super) docker_nodes: Vec<NodeId>,

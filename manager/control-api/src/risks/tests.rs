@@ -107,7 +107,12 @@ async fn swarm() -> Fixture {
         postgres.data_variables.push(format!("PG_MAJOR={major}"));
         description.images.push(postgres);
     }
-    description.pruned_volumes = vec!["pruned".into()];
+    description.pruned_volumes = vec!["pruned".into(), "wiki_pages".into()];
+    description.unlisted_volumes = vec![NodeVolume {
+        name: "wiki_pages".into(),
+        slots: vec![types::node::SlotName { service: "wiki_app".into(), slot: 1 }],
+        ..NodeVolume::default()
+    }];
     description.volumes = vec![
         NodeVolume { name: "busy".into(), has_local_writer: true, ..NodeVolume::default() },
         NodeVolume { name: "ram".into(), is_shared: true, is_tmpfs: true, ..NodeVolume::default() },
@@ -535,6 +540,8 @@ async fn renamed_stack_names_its_earlier_data() {
         ("s_db", "s_data:/d", true, ""),
         ("s_db", "s_logs:/d", false, ""),
         ("s_web", "s_data:/d", false, ""),
+        ("s_app", "s_pages:/d", false, "LeftData wiki_pages"),
+        ("s_web", "s_pages:/d", false, ""),
     ] {
         let api = swarm().await.api;
         if is_owned {

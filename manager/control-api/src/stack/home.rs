@@ -1,6 +1,7 @@
 //! Gives a new stack with Compose's rules its node, and says what the nodes lack of its paths.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use scheduler::{Neighbor, Reason, Shared, Sites, Wishes};
 use store::{Action, Kind, State, Transaction};
@@ -8,7 +9,7 @@ use types::constraint::all_match;
 use types::container_spec::clean_path;
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
-use types::stack::home::{Access, Home, NodePath, node_paths};
+use types::stack::home::{Access, Home, NodePath, node_paths, path_on_node};
 use types::{NodeId, Service, Stack, Version};
 use volumes::{Volumes, hostname, runs_on_one_node};
 
@@ -275,18 +276,13 @@ impl PathCheck<'_> {
             let is_placed = !*is_first || matches!(self.reason, Some(Reason::Data));
             let is_open =
                 rivals.len() > 1 && !is_placed && !self.is_shared && used.access != Access::Device;
-            if is_open && survey.has_copies(path) {
+            if is_open && survey.has_copies(path) && !self.is_monitoring() {
                 let problem = format!(
                     "{} each have their own {path}, and service {service} uses that of {name}",
                     names(state, &rivals)
                 );
                 let remedy = "select another node with --node";
-                // A reader, such as a monitor of its machine, cannot make the copies diverge.
-                if used.access == Access::Write {
-                    draft.changes.risks.push(self.risk(RiskKind::SplitVolume, problem, remedy));
-                } else {
-                    draft.changes.warnings.push(format!("{problem}: {remedy}"));
-                }
+                draft.changes.risks.push(self.risk(RiskKind::SplitVolume, problem, remedy));
             }
         } else if !holders.is_empty() {
             // Each member of a set has its own directory, and a new member starts with an empty one.
@@ -309,6 +305,15 @@ impl PathCheck<'_> {
                 "no node has {path}, so service {service} cannot start: add it to node {name}"
             ));
         }
+    }
+
+    /// Whether the service reads the path to watch its machine, so that any node has the right copy.
+    fn is_monitoring(&self) -> bool {
+        let is_of_kernel = |path: &str| matches!(path, "/" | "/proc" | "/sys");
+        let mut sources = self.service.spec.task.container.mounts.iter().filter_map(path_on_node);
+        self.used.access == Access::Read
+            && (Path::new(&self.used.path).starts_with("/var/log")
+                || sources.any(|source| is_of_kernel(&source)))
     }
 
     /// Those of the nodes among which the user has left a choice.

@@ -29,6 +29,9 @@ pub(super) fn without_successor<'s>(tables: &Tables<'_, 's>, written: &[&'s Serv
         for row in after.rows(new).iter().filter(|row| row.is_written()) {
             let is_new_volume = row.is_local_volume() && row.past().is_empty();
             if is_new_volume {
+                earlier.extend(
+                    Past::pruned(after.state).filter(|past| past.users().contains(&&**name)),
+                );
                 earlier.extend(namesakes(after, row).unwrap_or_default());
             }
             if is_new_volume || (row.is_bind() && before.recorded_node(row).is_none()) {
@@ -44,7 +47,15 @@ pub(super) fn without_successor<'s>(tables: &Tables<'_, 's>, written: &[&'s Serv
         risks.extend(earlier.iter().map(|past| {
             let problem =
                 format!("service {name} starts without {past}, which may have its earlier data");
-            let risk = risk(LeftData, new, past.source, problem, "if it needs the data, mount it");
+            let source = past.source;
+            let remedy = if past.is_pruned() {
+                format!(
+                    "if it needs the data, run `swarmctl volume restore {source}`, and mount it"
+                )
+            } else {
+                "if it needs the data, mount it".to_owned()
+            };
+            let risk = risk(LeftData, new, source, problem, &remedy);
             Risk { nodes: vec![past.node.hostname()], ..risk }
         }));
     }
@@ -88,6 +99,7 @@ fn namesakes<'s>(table: &Table<'s>, row: &Row<'_>) -> Option<Vec<Past<'s>>> {
     let service_end = row.name().strip_prefix(stack)?;
     let volume_end = source.strip_prefix(stack)?;
     let mut found = Past::find(table.state, VolumeKey::endings(row.name(), &source), |_| true);
+    found.extend(Past::pruned(table.state));
     found.retain(|past| {
         let other = past.source.strip_suffix(volume_end);
         other.is_some_and(|other| {
@@ -103,7 +115,8 @@ fn namesakes<'s>(table: &Table<'s>, row: &Row<'_>) -> Option<Vec<Past<'s>>> {
 /// Whether a stack mounts at least half of the volumes of the removed stack `old`, under its own name.
 fn resembles(table: &Table<'_>, stack: &str, old: &str) -> bool {
     let is_own = |name: &str| name.strip_prefix(old).is_some_and(|end| end.starts_with(['_', '.']));
-    let volumes = table.state.nodes().flat_map(|node| Past::volumes_on(node, is_own));
+    let listed = table.state.nodes().flat_map(|node| Past::volumes_on(node, is_own));
+    let volumes = listed.chain(Past::pruned(table.state).filter(|past| is_own(past.source)));
     let ends: BTreeSet<&str> = volumes.map(|past| &past.source[old.len()..]).collect();
     let rows = table.state.services_of_stack(stack).flat_map(|service| table.rows(service));
     let names: BTreeSet<String> = rows.map(|row| row.source_in(1)).collect();
@@ -120,6 +133,7 @@ fn of_stack<'s>(before: &Table<'s>, after: &Table<'s>, stack: &str) -> Vec<Past<
     };
     let nodes = after.state.nodes();
     let mut found = Vec::from_iter(nodes.flat_map(|node| Past::volumes_on(node, |_| true)));
+    found.extend(Past::pruned(after.state));
     found.retain(|past| !past.users().is_empty() && past.users().iter().all(is_gone));
     let record = before.state.stack_by_name(stack).into_iter().flat_map(|record| &record.sources);
     let paths = record.filter(|(source, _)| source.starts_with('/')).filter_map(|(source, id)| {
@@ -134,7 +148,10 @@ fn of_stack<'s>(before: &Table<'s>, after: &Table<'s>, stack: &str) -> Vec<Past<
 /// Another service, such as a backup job, does not give a service its own data back.
 fn is_mounted<'s>(after: &Table<'s>, new: &'s Service, past: &Past<'_>) -> bool {
     let was_own = past.users().contains(&new.spec.name.as_str());
-    if past.volume.is_some() {
+    if past.is_pruned() {
+        // If a service mounts its name, that is the risk of `in_trash`.
+        after.state.services_with_volume(past.source).next().is_some()
+    } else if past.volume.is_some() {
         let owners = after.volumes.services_of(past.source, past.node.id);
         owners.iter().any(|owner| !was_own || owner.id == new.id)
     } else if was_own {

@@ -59,10 +59,12 @@ async fn new_stack_gets_the_node_with_its_paths() {
 }
 
 #[tokio::test]
-async fn copies_of_a_path_are_only_a_risk_for_a_writer() {
+async fn copies_of_a_path_are_a_risk_unless_a_service_watches_its_machine() {
     let fixture = swarm().await;
-    for (service, risks) in [("/m=/m", 1), ("/m=/m ro", 0)] {
-        let request = DeployStack { dry_run: true, ..surveyed(&[service], ["", "/m", "/m"]) };
+    let table = [("/m=/m", 1), ("/m=/m ro", 1), ("/var/log=/m ro", 0), ("/m=/m /proc=/p ro", 0)];
+    for (service, risks) in table {
+        let answers = ["", "/m /var/log", "/m /var/log"];
+        let request = DeployStack { dry_run: true, ..surveyed(&[service], answers) };
         assert_eq!(accept(&fixture, request).await.risks.len(), risks, "{service}");
     }
 }

@@ -177,6 +177,8 @@ pub struct Stack {
 pub struct FileNotes {
     /// The absolute path of the project.
     pub directory: Option<u32>,
+    /// The identity of that directory in its file system, which a new name does not change.
+    pub inode: Option<u32>,
     /// The name of its Git repository, with the path of the project in it.
     pub repository: Option<u32>,
     /// The warnings about the files, which the next deployment does not repeat.

@@ -126,6 +126,10 @@ fn renamed_directory_starts_no_second_stack_beside_its_data() {
         let plan = shop.exits(0, "deploy --plan -f ../store/compose.yaml");
         assert!(!plan.contains("starts empty"), "{plan}");
     }
+    // In the directory itself, the services may have changed too.
+    shop.write("compose.yaml", &format!("name: store\n{}", file.replace("{web:", "{app:")));
+    assert!(shop.exits(FAILURE, "deploy -d").contains("starts empty"));
+    shop.exits(0, "deploy -d store");
 }
 
 #[test]

@@ -105,7 +105,8 @@ fn other_service(table: &Table<'_>, row: &Row<'_>) -> Option<Hazard> {
             && (!is_path
                 || (!row.is_bind() && other.mount.source == row.mount.source)
                 || table.is_leftover(other.service)
-                || runs_same_program(row.service, other.service))
+                || runs_same_program(row.service, other.service)
+                || are_databases(table, [row, other]))
     })?;
     let writers = if table.may_name(other.service) {
         format!("services {} and {}", row.name(), other.name())
@@ -167,10 +168,16 @@ fn twin_of<'s>(before: &Table<'s>, after: &Table<'s>, row: &Row<'s>) -> Option<R
     };
     after.siblings(row).into_iter().find(|other| {
         writes(other)
-            && was_first(other)
             && use_same_directory(after, [row, other])
-            && runs_same_program(row.service, other.service)
+            && (are_databases(after, [row, other])
+                || (was_first(other) && runs_same_program(row.service, other.service)))
     })
+}
+
+/// Two servers of PostgreSQL never share their files, whatever their images and commands are.
+fn are_databases<'s>(table: &Table<'s>, rows: [&Row<'s>; 2]) -> bool {
+    rows.iter().all(|row| table.starts_postgres(row.service))
+        && rows.iter().any(|row| table.has_database(row))
 }
 
 /// Whether two mounts of one source are alike, or settings such as `PGDATA` lead to one directory in it.

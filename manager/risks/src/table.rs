@@ -152,10 +152,18 @@ impl<'s> Table<'s> {
 
     /// The directories in which a service is known to store data, by the names of their settings.
     pub(crate) fn data_directories(&self, service: &Service) -> BTreeMap<String, String> {
-        if service.spec.mode.is_job() {
+        if service.spec.mode.is_job() && !self.starts_postgres(service) {
             return BTreeMap::new();
         }
         volumes::data_directories(&service.spec.task.container, self.image_of(service).as_ref())
+    }
+
+    pub(crate) fn starts_postgres(&self, service: &Service) -> bool {
+        let has_pgdata = |image: DataPaths| image.settings.contains_key(volumes::PGDATA);
+        let container = &service.spec.task.container;
+        types::volume_layout::starts_postgres(container, || {
+            self.image_of(service).is_some_and(has_pgdata)
+        })
     }
 
     /// Whether a path of the container is in the mount of this row.

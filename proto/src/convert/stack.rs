@@ -32,7 +32,7 @@ messages! {
     required FoundPath = objects::FoundPath { is_empty, identity }
     required BuildRecord = objects::BuildRecord { service, image, inputs, paths, bases }
     required BaseImage = objects::BaseImage { name, id, swarm_digest }
-    omitted FileNotes = objects::FileNotes { directory, repository, warnings }
+    omitted FileNotes = objects::FileNotes { directory, inode, repository, warnings }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,
     }

@@ -179,7 +179,8 @@ impl LocalContainers {
                 }
                 None => (text.as_str(), false),
             };
-            let other = self.entry(key)?.get();
+            let other =
+                self.entry(key).map_err(|error| self.volumes_of_task(key).unwrap_or(error))?.get();
             let other_mounts = &other.spec.task.container.mounts;
             let inheritable = other_mounts.iter().filter(|mount| mount.kind != MountKind::Tmpfs);
             for mut mount in inheritable.cloned() {

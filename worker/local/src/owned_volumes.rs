@@ -1,5 +1,8 @@
 //! Local containers that write to the volume of a service.
 
+use background::blocking;
+use containers::container_id;
+use image::ImageId;
 use types::ContainerSpec;
 use types::backup::overlap;
 use types::container_spec::{Mount, MountKind};
@@ -7,9 +10,10 @@ use types::local::{LocalSpec, OWN_HASH_LABEL, PROJECT_LABEL};
 use types::risk::{RiskKind, RiskKinds};
 use types::service::labels::ACCEPT;
 use types::volume::{ANONYMOUS_LABEL, allows_many_writers, can_name};
-use types::volume_layout::data_binds;
+use types::volume_layout::{data_binds, starts_postgres};
 use volume::Volume;
 
+use crate::container::LocalContainer;
 use crate::{Error, LocalContainers};
 
 impl LocalContainers {
@@ -39,30 +43,68 @@ impl LocalContainers {
 
     /// Fails if a task runs the same program on the same files. Other programs may mount them, because
     /// that is the usual way to copy a volume.
-    pub(crate) fn check_second_server(&self, spec: &LocalSpec) -> Result<(), Error> {
-        let own = &spec.task.container;
+    pub(crate) async fn check_second_server(
+        &self,
+        container: &LocalContainer,
+    ) -> Result<(), Error> {
+        let own = &container.spec.task.container;
         let accepted = own.labels.get(ACCEPT).and_then(|kinds| kinds.parse::<RiskKinds>().ok());
         if accepted.is_some_and(|kinds| kinds.0.contains(&RiskKind::SecondWriter)) {
             return Ok(());
         }
-        for task in self.shared.executor.tasks_with_data() {
+        for task in self.shared.executor.tasks_with_data().iter().filter(|task| !task.is_local()) {
             let other = &task.spec.container;
-            if task.is_local() || !runs_same_program(own, other) {
-                continue;
-            }
-            let of_volumes = written_volumes(spec).filter(|mount| {
-                let is_same =
-                    |used: &Mount| !used.read_only && can_name(&used.source, &mount.source);
-                other.mounts.iter().any(is_same) && self.exclusive_volume(mount).is_some()
-            });
-            let of_paths = data_binds(own)
-                .filter(|mount| data_binds(other).any(|used| overlap(&used.source, &mount.source)));
-            if let Some(mount) = of_volumes.chain(of_paths).next() {
+            let Some(mount) = self.shared_mount(&container.spec, other) else { continue };
+            let has_pgdata = self.has_pgdata(container.image).await;
+            if runs_same_program(own, other) || starts_postgres(own, || has_pgdata) {
                 let service = task.service_name.to_string();
                 return Err(Error::SecondServer { service, data: mount.source.clone() });
             }
         }
         Ok(())
+    }
+
+    /// The mount through which a container writes to the files of a task.
+    fn shared_mount<'s>(&self, spec: &'s LocalSpec, task: &ContainerSpec) -> Option<&'s Mount> {
+        let written = || task.mounts.iter().filter(|used| !used.read_only);
+        let mut volumes = written_volumes(spec).filter(|mount| {
+            written().any(|used| can_name(&used.source, &mount.source))
+                && self.exclusive_volume(mount).is_some()
+        });
+        // `volume inspect` shows the directory of a volume, which a bind mount can name.
+        let directories = written().filter_map(|used| {
+            let directory = self.shared.executor.volumes().get(&used.source).ok()?.mountpoint?;
+            directory.into_os_string().into_string().ok()
+        });
+        let paths =
+            Vec::from_iter(data_binds(task).map(|used| used.source.clone()).chain(directories));
+        let mut binds = data_binds(&spec.task.container);
+        volumes
+            .next()
+            .or_else(|| binds.find(|mount| paths.iter().any(|path| overlap(path, &mount.source))))
+    }
+
+    /// An image that cannot be read cannot start either.
+    async fn has_pgdata(&self, image: ImageId) -> bool {
+        let images = self.shared.executor.images().clone();
+        let config = blocking(move || images.config(&image)).await;
+        config.is_ok_and(|config| config.env.iter().any(|entry| entry.starts_with("PGDATA=")))
+    }
+
+    /// The error for a key of `--volumes-from` that names a task.
+    pub(crate) fn volumes_of_task(&self, key: &str) -> Option<Error> {
+        let tasks = self.shared.executor.tasks_with_data();
+        let task = tasks
+            .iter()
+            .filter(|task| !task.is_local())
+            .find(|task| task.container_name() == key || container_id(task.id).starts_with(key))?;
+        let sources = task.spec.container.mounts.iter().map(|mount| mount.source.as_str());
+        Some(Error::Invalid(format!(
+            "volumes-from {key}: the container is a task of service {}, so mount its data by name, \
+             as with -v SOURCE:/data:ro; its sources are {}",
+            task.service_name,
+            Vec::from_iter(sources).join(", ")
+        )))
     }
 
     /// The existing volume of a mount, unless it is meant for several writers.

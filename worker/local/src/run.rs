@@ -110,7 +110,7 @@ impl LocalContainers {
         let container = entry.get();
         let launching = async {
             self.check_project_volumes(&container.spec)?;
-            self.check_second_server(&container.spec)?;
+            self.check_second_server(&container).await?;
             let options = self.options(&container).await?;
             let networks = container.networks()?.keeping_ports(keeps_ports);
             let executor = &self.shared.executor;

@@ -92,3 +92,48 @@ pub fn data_variables(env: &[String]) -> Vec<String> {
     };
     env.iter().filter(selects_data).cloned().collect()
 }
+
+/// Whether a container starts PostgreSQL's server, whatever its image is called. `image_has_pgdata`
+/// tells the images whose default command does that.
+#[must_use]
+pub fn starts_postgres(container: &ContainerSpec, image_has_pgdata: impl FnOnce() -> bool) -> bool {
+    let line = [&container.command[..], &container.args].concat().join(" ");
+    let words = Vec::from_iter(line.split_whitespace().filter_map(|word| word.rsplit('/').next()));
+    if container.command.is_empty() && words.first().is_none_or(|word| word.starts_with('-')) {
+        return image_has_pgdata();
+    }
+    // Elsewhere in a command, the word names the user or the database.
+    let precedes_program = |word: &str| {
+        matches!(word, "exec" | "-c" | "&&")
+            || word.ends_with(';')
+            || word.ends_with("entrypoint.sh")
+    };
+    words.first() == Some(&"postgres")
+        || words.windows(2).any(|pair| pair[1] == "postgres" && precedes_program(pair[0]))
+        || (words.contains(&"pg_ctl") && words.contains(&"start"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_of_postgres_is_told_from_its_clients() {
+        for (line, expected) in [
+            ("", true),
+            ("-c fsync=off", true),
+            ("/usr/bin/postgres -N9", true),
+            ("sh -c exec docker-entrypoint.sh postgres", true),
+            ("sh -c sleep 1; postgres", true),
+            ("pg_ctl -D /d start", true),
+            ("psql -U postgres postgres", false),
+            ("sh -c chown -R postgres /d", false),
+            ("tar -c /d", false),
+        ] {
+            let args = line.split_whitespace().map(str::to_owned).collect();
+            let container = ContainerSpec { args, ..ContainerSpec::default() };
+            assert_eq!(starts_postgres(&container, || true), expected, "{line}");
+        }
+        assert!(!starts_postgres(&ContainerSpec::default(), || false));
+    }
+}

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose::Project;
+use compose::{Input, Project};
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
@@ -23,6 +23,7 @@ use super::files::Files;
 use super::notes::Notes;
 use super::predecessors::Predecessors;
 use super::question::confirm_risks;
+use super::renamed::NameSource;
 use super::request::{DeployFlags, plan_or_problems, set_spec};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer, specs};
@@ -56,6 +57,14 @@ impl FileSource<'_> {
         let Self { host, flags, choice, .. } = self;
         let files = flags.files(choice)?;
         let is_named_by_directory = files.is_named_by_directory();
+        // Other files, variables or a name in the command select a second stack on purpose.
+        let Input { name, files: paths, env_files, .. } = &files.input;
+        let is_usual = name.is_none() && paths.is_empty() && env_files.is_empty();
+        let name_source = if is_named_by_directory {
+            Some(NameSource::Directory)
+        } else {
+            is_usual.then_some(NameSource::File)
+        };
         let (connection, stored, mut project) = load(host, files).await?;
         let rules = choice.rules(stored.rules);
         let deployed = stored.deployed.services;
@@ -71,10 +80,11 @@ impl FileSource<'_> {
             flags.rename_for_deployer(&mut project);
         } else {
             predecessors = Predecessors::find(host, &connection, &project, &deployed).await?;
-            if is_named_by_directory && deployed.is_empty() {
+            if let Some(source) = name_source.filter(|_| deployed.is_empty()) {
+                let spec = project.stack();
                 predecessors
                     .risks
-                    .extend(renamed::find(&connection, &project.stack(), &notes).await?);
+                    .extend(renamed::find(&connection, &spec, source, &notes.present).await?);
             }
         }
         if host.role()? != Some(ClientRole::Deployer) && rules == Rules::Compose {

@@ -4,6 +4,7 @@
 //! warnings a user has already seen, and whether the files come from the same place.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -26,6 +27,7 @@ impl Notes {
         let directory = project.directory.canonicalize().unwrap_or(project.directory.clone());
         let present = FileNotes {
             directory: Some(fingerprint(&directory.to_string_lossy())),
+            inode: inode_of(&directory),
             repository: place_in_repository(&directory).await.map(|place| fingerprint(&place)),
             warnings: BTreeSet::new(),
         };
@@ -48,11 +50,6 @@ impl Notes {
     /// False for a new stack, and for one that was stored without notes.
     pub(super) fn has_earlier(&self) -> bool {
         self.earlier.directory.is_some()
-    }
-
-    /// Whether these files and those of another stack are known to be from different Git projects.
-    pub(super) fn is_of_other_repository(&self, other: &FileNotes) -> bool {
-        other.repository.zip(self.present.repository).is_some_and(|(other, own)| other != own)
     }
 
     /// The warning if the files seem to be another application than the `deployed` one. Another
@@ -117,6 +114,12 @@ fn displaced<'d>(project: &Project, deployed: &'d [ServiceSpec]) -> Option<BTree
 /// The last part of an image's name, which stays with another version and another registry.
 pub(super) fn program(image: &str) -> Option<&str> {
     image.rsplit('/').next()?.split([':', '@']).next()
+}
+
+/// The time of creation tells a directory from a later one that has got the same number.
+fn inode_of(directory: &Path) -> Option<u32> {
+    let metadata = directory.metadata().ok()?;
+    Some(fingerprint(&format!("{} {:?}", metadata.ino(), metadata.created().ok())))
 }
 
 /// The name of the Git repository from which a directory was cloned, with its path in there.

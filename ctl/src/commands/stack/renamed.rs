@@ -1,7 +1,8 @@
 //! Finds the stack that a directory has deployed under its earlier name.
 //!
 //! After `mv shop store`, the same files describe the stack `store`. It would start with empty volumes,
-//! while `shop` keeps running with the data. Only the user knows whether that is meant to be a copy.
+//! while `shop` keeps running with the data. A new key `name` has the same effect. Only the user knows
+//! whether that is meant to be a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +11,25 @@ use ctl_client::error::Error;
 use proto::control::ListServicesRequest;
 use types::container_spec::MountKind;
 use types::risk::{Risk, RiskKind};
-use types::stack::STACK_LABEL;
+use types::stack::{FileNotes, STACK_LABEL};
 use types::{ServiceSpec, StackSpec};
 
-use super::notes::{Notes, program};
+use super::notes::program;
 use super::stored::Stored;
 
-/// The risk of a new stack that is only named after its directory, if another one runs its files.
+/// Where the name of a new stack comes from, unless the command itself has selected it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NameSource {
+    Directory,
+    File,
+}
+
+/// The risk of a new stack whose files seem to run already, under another name.
 pub(super) async fn find(
     connection: &Connection,
     new: &StackSpec,
-    notes: &Notes,
+    source: NameSource,
+    notes: &FileNotes,
 ) -> Result<Option<Risk>, Error> {
     if new.services.iter().all(|service| volumes(&new.name, service).is_empty()) {
         return Ok(None);
@@ -32,16 +41,22 @@ pub(super) async fn find(
             stacks.entry(stack.clone()).or_default().push(view.service.spec);
         }
     }
-    for (old, _) in stacks.iter().filter(|(old, services)| continues(new, old, services)) {
-        if !notes.is_of_other_repository(&Stored::read(connection, old).await?.notes) {
+    for (old, services) in stacks.iter().filter(|(old, services)| shares_data(new, old, services)) {
+        let earlier = Stored::read(connection, old).await?.notes;
+        // Another computer has another directory. There, only the repository or the services can tell.
+        let is_elsewhere = match earlier.repository.zip(notes.repository) {
+            Some((earlier, present)) => earlier == present,
+            None => programs(old, services) == programs(&new.name, &new.services),
+        };
+        let is_here = earlier.inode.is_some() && earlier.inode == notes.inode;
+        if is_here || (is_elsewhere && source == NameSource::Directory) {
             let name = &new.name;
             let problem = format!(
-                "stack {name} is named after its directory, and starts empty, although stack {old} \
-                 has the same services and their data"
+                "stack {name} starts empty, although stack {old} seems to run the same files"
             );
             let remedy = format!(
-                "to continue with that data, add \"name: {old}\" to the file; for a second stack, add \
-                 \"name: {name}\""
+                "if {name} is meant to be separate, name it in the command, as in `swarmctl deploy \
+                 {name}`; to continue with the data of {old}, write \"name: {old}\" in the file"
             );
             return Ok(Some(Risk::new(RiskKind::LeftData, "", old, problem, &remedy)));
         }
@@ -49,21 +64,10 @@ pub(super) async fn find(
     Ok(None)
 }
 
-/// Whether `new` has all services of the stack `old`, and the same volumes in those with data.
-fn continues(new: &StackSpec, old: &str, services: &[ServiceSpec]) -> bool {
-    let has_successor = |service: &ServiceSpec| {
-        let data = volumes(old, service);
-        let name = service.name.strip_prefix(old);
-        let mut namesakes =
-            new.services.iter().filter(|next| next.name.strip_prefix(&new.name) == name);
-        namesakes.any(|next| {
-            data.is_empty()
-                || (data == volumes(&new.name, next)
-                    && image(old, service) == image(&new.name, next))
-        })
-    };
-    services.iter().any(|service| !volumes(old, service).is_empty())
-        && services.iter().all(has_successor)
+/// Whether `new` has a volume with the same name and target as the stack `old`.
+fn shares_data(new: &StackSpec, old: &str, services: &[ServiceSpec]) -> bool {
+    let own = BTreeSet::from_iter(new.services.iter().flat_map(|next| volumes(&new.name, next)));
+    services.iter().any(|service| !volumes(old, service).is_disjoint(&own))
 }
 
 /// The names and targets of the volumes that a service writes, without the name of their stack.
@@ -73,7 +77,10 @@ fn volumes<'s>(stack: &str, service: &'s ServiceSpec) -> BTreeSet<(&'s str, &'s 
     written.filter_map(|mount| Some((mount.source.strip_prefix(stack)?, &*mount.target))).collect()
 }
 
-/// The name of a built image begins with that of its stack.
-fn image<'s>(stack: &str, service: &'s ServiceSpec) -> Option<&'s str> {
-    program(&service.task.container.image).map(|name| name.strip_prefix(stack).unwrap_or(name))
+/// The names of services and their images. That of a built image begins with the name of its stack.
+fn programs<'s>(stack: &str, services: &'s [ServiceSpec]) -> BTreeSet<[&'s str; 2]> {
+    let names = services
+        .iter()
+        .map(|service| [&service.name, program(&service.task.container.image).unwrap_or_default()]);
+    names.map(|pair| pair.map(|name| name.strip_prefix(stack).unwrap_or(name))).collect()
 }

@@ -514,6 +514,20 @@ async fn deployment_has_the_risks_of_its_plan_and_none_if_repeated() {
 }
 
 #[tokio::test]
+async fn two_servers_of_postgres_share_no_files_whatever_they_are_called() {
+    for (second, expected) in [
+        ("d:/d major16", true),
+        ("d:/d major15 script", true),
+        ("d:/d major15 dump", false),
+        ("e:/d major15", false),
+    ] {
+        let request = stack(&[("s_db", "d:/d major15"), ("s_other", second)]);
+        let plan = swarm().await.api.deploy_stack(request).await.unwrap();
+        assert_eq!(summary(&plan.risks).contains("SecondWriter d"), expected, "{second}");
+    }
+}
+
+#[tokio::test]
 async fn risk_that_arises_after_the_plan_refuses_the_deployment() {
     let fixture = swarm().await;
     let api = &fixture.api.clone().accepting(types::risk::RiskKinds::default());

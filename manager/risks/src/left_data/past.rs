@@ -50,10 +50,10 @@ pub(super) fn without_successor<'s>(tables: &Tables<'_, 's>, written: &[&'s Serv
             let source = past.source;
             let remedy = if past.is_pruned() {
                 format!(
-                    "if it needs the data, run `swarmctl volume restore {source}`, and mount it"
+                    "if it needs the data, run `swarmctl volume restore {source}`, and use the earlier names"
                 )
             } else {
-                "if it needs the data, mount it".to_owned()
+                "if it needs the data, use the earlier names, or mount it as an external volume".to_owned()
             };
             let risk = risk(LeftData, new, source, problem, &remedy);
             Risk { nodes: vec![past.node.hostname()], ..risk }

@@ -52,6 +52,7 @@ fn stack() -> types::Stack {
         sources: [("/srv".into(), Some(NodeId::from_number(9))), ("shop_db".into(), None)].into(),
         notes: types::stack::FileNotes {
             directory: Some(0),
+            inode: Some(1),
             repository: None,
             warnings: [7].into(),
         },

@@ -314,7 +314,8 @@ async fn notes_are_no_deployment_and_end_with_the_stack() {
     let fixture = swarm().await;
     let stored = || fixture.api.stack_rules("s").unwrap().notes;
     for directory in [Some(1), Some(2)] {
-        let notes = FileNotes { directory, repository: None, warnings: (0..5000).collect() };
+        let notes =
+            FileNotes { directory, inode: None, repository: None, warnings: (0..5000).collect() };
         accept(&fixture, DeployStack { notes, ..request(Compose, &["s_db=/d"]) }).await;
         assert_eq!(stored().directory, directory);
         assert_eq!(stored().warnings.len(), FileNotes::WARNINGS_MAX);

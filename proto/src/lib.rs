@@ -153,6 +153,8 @@ pub use packages::swarm::containers::v1 as containers;
 pub use packages::swarm::control::v1 as control;
 /// Local requests to the daemon.
 pub use packages::swarm::daemon::v1 as daemon;
+/// The question of a node before it leaves.
+pub use packages::swarm::departures::v1 as departures;
 /// Sessions between agents and the leader.
 pub use packages::swarm::dispatcher::v1 as dispatcher;
 /// Events of the cluster and its nodes.

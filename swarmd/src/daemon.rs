@@ -139,7 +139,7 @@ impl Daemon {
     /// Leaves the swarm. A manager requires `force`.
     #[boxed::future]
     pub async fn leave(&self, force: bool) -> Result<(), Error> {
-        Box::pin(self.membership.leave(force)).await
+        Box::pin(self.membership.leave(force, manager::control_api::Stopping::IfSafe)).await
     }
 
     /// Subscribes to the status of this node.

@@ -159,7 +159,9 @@ impl Daemon for DockerDaemon {
 
     async fn leave(&self, force: bool) -> Result<(), ApiError> {
         let membership = self.membership.clone();
-        let leaving = self.membership.run_to_end(async move { membership.leave(force).await });
+        let leaving = self.membership.run_to_end(async move {
+            membership.leave(force, manager::control_api::Stopping::IfSafe).await
+        });
         leaving.await.map_err(docker_error)
     }
 

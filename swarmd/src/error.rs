@@ -54,6 +54,9 @@ pub enum Error {
     /// A manager can only leave by force. The text explains the consequences.
     #[error("{0}")]
     LeaveNeedsForce(String),
+    /// The managers object to the stop of the tasks, or cannot be asked.
+    #[error("{0}")]
+    LeaveRefused(String),
     /// Only a manager can replace lost managers.
     #[error(
         "this node is a worker and has no copy of the swarm's state: use --force-new-cluster on a \
@@ -243,6 +246,7 @@ impl Error {
             | Self::NotLocked
             | Self::LeaveLocked
             | Self::LeaveNeedsForce(_)
+            | Self::LeaveRefused(_)
             | Self::WorkerRecovery
             | Self::NoManagerToRecover(_)
             | Self::QuorumExists(_)

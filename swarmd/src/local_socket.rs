@@ -12,15 +12,16 @@ use std::time::Duration;
 use failure::chain;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
+use manager::control_api::Stopping;
 use manager::store::backups::Continuation;
 use proto::daemon::daemon_server::{Daemon as DaemonRpcs, DaemonServer};
 use proto::daemon::{
     AdvertiseRequest, AdvertiseResponse, BackupRequest, BackupResponse, ForceNewClusterRequest,
     ForceNewClusterResponse, GetDebugInfoRequest, GetDebugInfoResponse, GetStatusRequest,
     GetStatusResponse, InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest,
-    LeaveResponse, ReconnectRequest, ReconnectResponse, RestoreRequest, RestoreResponse,
-    SetLogFilterRequest, SetLogFilterResponse, UnlockRequest, UnlockResponse, backup_response,
-    get_status_response, restore_request,
+    LeaveResponse, PlanLeaveRequest, PlanLeaveResponse, ReconnectRequest, ReconnectResponse,
+    RestoreRequest, RestoreResponse, SetLogFilterRequest, SetLogFilterResponse, UnlockRequest,
+    UnlockResponse, backup_response, get_status_response, restore_request,
 };
 use proto::objects;
 use proto::rpc::{Responses, Streaming, streamed};
@@ -262,10 +263,18 @@ impl DaemonRpcs for DaemonService {
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
         let membership = self.membership.clone();
-        let force = request.into_inner().force;
+        let LeaveRequest { force, stop_anyway } = request.into_inner();
+        let stopping = if stop_anyway { Stopping::Anyway } else { Stopping::IfSafe };
         let disconnected_containers = membership.environment.machine.networks.containers_on_swarm();
-        self.membership.run_to_end(async move { membership.leave(force).await }).await?;
+        self.membership.run_to_end(async move { membership.leave(force, stopping).await }).await?;
         Ok(Response::new(LeaveResponse { disconnected_containers }))
+    }
+
+    async fn plan_leave(
+        &self,
+        _: Request<PlanLeaveRequest>,
+    ) -> Result<Response<PlanLeaveResponse>, Status> {
+        Ok(Response::new(PlanLeaveResponse { plan: self.membership.plan_leave().await?.plan }))
     }
 
     async fn unlock(

@@ -1,4 +1,4 @@
-//! Upgrades and reboots of this machine, which `swarmctl upgrade` and `node reboot` request.
+//! Upgrades and reboots of this machine, which `swarmctl upgrade` and the leader request.
 //!
 //! The script `deploy/upgrade.sh` does the work, because it must outlive this daemon. Both share
 //! the files in [`DIR`]:
@@ -176,13 +176,19 @@ impl Maintenance for MaintenanceService {
     }
 
     async fn reboot(&self, _: Request<RebootRequest>) -> Result<Response<RebootResponse>, Status> {
-        if read_status().is_upgrading() {
-            return Err(Status::aborted("this node is being upgraded"));
-        }
-        run_script(&["reboot"], "").await?;
-        tracing::warn!("rebooting the machine");
+        reboot().await?;
         Ok(Response::new(RebootResponse {}))
     }
+}
+
+/// Lets the machine reboot in a moment.
+pub(crate) async fn reboot() -> Result<(), Status> {
+    if read_status().is_upgrading() {
+        return Err(Status::aborted("this node is being upgraded"));
+    }
+    run_script(&["reboot"], "").await?;
+    tracing::warn!("rebooting the machine");
+    Ok(())
 }
 
 /// The script of the installation to which this daemon belongs. A daemon of the demo has none, and

@@ -1,5 +1,6 @@
 //! Membership of this machine in a swarm: creates, joins, resumes and leaves it.
 
+pub(crate) mod departure;
 pub(crate) mod leave;
 pub(crate) mod recovery;
 
@@ -8,6 +9,8 @@ use std::sync::Arc;
 
 use failure::chain;
 use manager::InitialState;
+use manager::control_api::Stopping;
+use proto::departures::{DepartRequest, DepartResponse};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, MutexGuard, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -16,6 +19,7 @@ use types::finding::{Check, Finding};
 use types::node::Availability;
 use types::{ClusterSpec, NodeId, NodeRole, System};
 use worker::Files;
+use worker_api::containers::ListOptions;
 
 use crate::address::advertise::{self, Addresses, bind_listener, manager_port};
 use crate::address::closed_ports::NodeTraffic;
@@ -391,10 +395,33 @@ impl Membership {
         }
     }
 
-    /// Leaves the swarm. A manager, and a node that has failed to start, require `force`.
-    pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
+    /// Asks the managers what would happen to the tasks if this node left.
+    pub(crate) async fn plan_leave(&self) -> Result<DepartResponse, Error> {
+        let current = self.node.lock().await;
+        let managers = current.as_ref().ok_or(Error::NotMember)?.managers().await?;
+        drop(current);
+        managers.ask(DepartRequest { dry_run: true }).await
+    }
+
+    /// Whether a task runs here. An engine that cannot list its containers runs none.
+    async fn runs_tasks(&self) -> bool {
+        let options = ListOptions { all: false, with_size: false, with_details: false };
+        let listed = self.environment.machine.containers.list(options).await;
+        listed.is_ok_and(|containers| containers.iter().any(|container| container.is_task))
+    }
+
+    /// Leaves the swarm. A manager, and a node that has failed to start, require `force`. Without it, a
+    /// worker with tasks needs the permission of the managers, unless it stops them anyway.
+    pub(crate) async fn leave(&self, force: bool, stopping: Stopping) -> Result<(), Error> {
         let mut current = self.node.lock().await;
         if let Some(node) = current.as_ref().filter(|node| !node.has_ended()) {
+            if !force
+                && stopping == Stopping::IfSafe
+                && self.runs_tasks().await
+                && node.manager().await.is_none()
+            {
+                node.managers().await?.ask(DepartRequest { dry_run: false }).await?;
+            }
             let left = node.leave(force).await;
             if node.has_ended() {
                 *current = None;

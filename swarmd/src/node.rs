@@ -38,6 +38,7 @@ use self::act::Absence;
 use self::running_manager::Bootstrap;
 use crate::Error;
 use crate::environment::Environment;
+use crate::membership::departure::Managers;
 use crate::state_dir::Settings;
 
 /// Maximum number of queued commands.
@@ -70,6 +71,10 @@ enum Command {
     },
     Stop {
         response: oneshot::Sender<()>,
+    },
+    /// Returns the means to reach the managers.
+    Managers {
+        response: oneshot::Sender<Result<Managers, Error>>,
     },
     /// Returns the manager, if it runs.
     Manager {
@@ -165,6 +170,13 @@ impl NodeHandle {
         let (response, receiver) = oneshot::channel();
         let command = Command::ChangeSettings { change, response };
         self.commands.send(command).await.map_err(|_| Error::NotMember)?;
+        receiver.await.map_err(|_| Error::Stopping)?
+    }
+
+    /// The means to reach the managers. Fails if the node is locked.
+    pub(crate) async fn managers(&self) -> Result<Managers, Error> {
+        let (response, receiver) = oneshot::channel();
+        self.commands.send(Command::Managers { response }).await.map_err(|_| Error::NotMember)?;
         receiver.await.map_err(|_| Error::Stopping)?
     }
 

@@ -183,6 +183,7 @@ control_service! {
         get_node(GetNodeRequest) -> GetNodeResponse = node::get;
         update_node(UpdateNodeRequest) -> UpdateNodeResponse = node::update;
         plan_node(PlanNodeRequest) -> PlanNodeResponse = node::plan;
+        drain_node(DrainNodeRequest) -> DrainNodeResponse = node::drain;
         remove_node(RemoveNodeRequest) -> RemoveNodeResponse = node::remove;
         abandon_volumes(AbandonVolumesRequest) -> AbandonVolumesResponse = node::abandon_volumes;
         move_stack(MoveStackRequest) -> MoveStackResponse = stack::move_to_node;

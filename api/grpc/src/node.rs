@@ -1,7 +1,11 @@
 //! RPCs for nodes.
 
-use control_api::{ControlApi, Error, NodeView};
+use std::time::Duration;
+
+use control_api::{ControlApi, DrainOrder, DrainedVolumes, Error, NodeView, Stopping};
 use proto::control as wire;
+use types::drain::STEP_TIMEOUT_DEFAULT;
+use types::reboot::BootId;
 
 use crate::convert::{filters, object, parse, version};
 
@@ -20,8 +24,23 @@ pub(crate) async fn get(
     api: &ControlApi,
     request: wire::GetNodeRequest,
 ) -> Result<wire::GetNodeResponse, Error> {
-    let node = Some(view_to_wire(&api.get_node(&request.key)?));
-    Ok(wire::GetNodeResponse { node })
+    let view = api.get_node(&request.key)?;
+    let drain_progress = api.drain_progress(&view.node).unwrap_or_default();
+    Ok(wire::GetNodeResponse { node: Some(view_to_wire(&view)), drain_progress })
+}
+
+pub(crate) async fn drain(
+    api: &ControlApi,
+    request: wire::DrainNodeRequest,
+) -> Result<wire::DrainNodeResponse, Error> {
+    let order = DrainOrder {
+        volumes: if request.move_volumes { DrainedVolumes::Move } else { DrainedVolumes::Stay },
+        stopping: if request.stop_anyway { Stopping::Anyway } else { Stopping::IfSafe },
+        boot_id: BootId::new(&request.boot_id),
+        step_timeout: request.step_timeout.map_or(STEP_TIMEOUT_DEFAULT, Duration::from_nanos),
+    };
+    api.drain_node(&request.key, order).await?;
+    Ok(wire::DrainNodeResponse {})
 }
 
 pub(crate) async fn update(
@@ -39,7 +58,8 @@ pub(crate) async fn plan(
     request: wire::PlanNodeRequest,
 ) -> Result<wire::PlanNodeResponse, Error> {
     let spec = object("spec", request.spec)?;
-    let plan = api.plan_node_update(&request.key, spec).await?;
+    let volumes = if request.move_volumes { DrainedVolumes::Move } else { DrainedVolumes::Stay };
+    let plan = api.plan_node_update(&request.key, spec, volumes).await?;
     Ok(wire::PlanNodeResponse { plan: Some((&plan).into()) })
 }
 

@@ -140,13 +140,14 @@ pub(crate) async fn move_to_node(
     api: &ControlApi,
     request: wire::MoveStackRequest,
 ) -> Result<wire::MoveStackResponse, Error> {
-    let wire::MoveStackRequest { name, to, from } = request;
+    let wire::MoveStackRequest { name, to, from, with_plan } = request;
     if !from.is_empty() {
         let invalid = |_| Invalid::new("from", format!("{from:.70?} is not the ID of a node"));
         let id = api.move_stack(&name, from.parse().map_err(invalid)?, &to).await?;
         return Ok(wire::MoveStackResponse { id, ..wire::MoveStackResponse::default() });
     }
     let plan = api.plan_stack_move(&name, &to)?;
+    let effects = with_plan.then(|| api.effects_of_stack_move(&name, &plan)).transpose()?;
     let paths = plan.paths.into_iter().map(|(used, node)| wire::MovedPath {
         path: used.path,
         node: node.to_string(),
@@ -159,6 +160,7 @@ pub(crate) async fn move_to_node(
         sources: plan.sources.iter().map(ToString::to_string).collect(),
         paths: paths.collect(),
         warnings: plan.warnings,
+        plan: effects.as_ref().map(Into::into),
     })
 }
 

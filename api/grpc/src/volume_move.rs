@@ -10,9 +10,12 @@ pub(crate) async fn start_or_cancel(
 ) -> Result<wire::MoveVolumeResponse, Error> {
     let wire::MoveVolumeRequest { volume, from, to, .. } = &request;
     if request.dry_run {
-        let found = api.plan_volume_move(volume, unless_empty(from), unless_empty(to))?;
-        let objections = found.iter().map(Into::into).collect();
-        return Ok(wire::MoveVolumeResponse { objections, ..wire::MoveVolumeResponse::default() });
+        let plan = api.plan_volume_move(volume, unless_empty(from), unless_empty(to))?;
+        return Ok(wire::MoveVolumeResponse {
+            objections: plan.objections.iter().map(Into::into).collect(),
+            plan: Some((&plan).into()),
+            ..wire::MoveVolumeResponse::default()
+        });
     }
     let id = if request.cancel {
         api.cancel_volume_move(volume, from).await?
@@ -22,7 +25,7 @@ pub(crate) async fn start_or_cancel(
     };
     let mut warnings = crate::warnings(&api.risks_of_move(id));
     warnings.extend(api.volume_move_warning(id));
-    Ok(wire::MoveVolumeResponse { id, warnings, objections: vec![] })
+    Ok(wire::MoveVolumeResponse { id, warnings, objections: vec![], plan: None })
 }
 
 pub(crate) async fn get(

@@ -135,8 +135,9 @@ pub fn findings(checks: &[NodeCheck], nodes: &[NodeView]) -> Vec<NamedFinding> {
             add(&hostname, finding);
         }
         if PendingReboot::is_marked(&node.spec) {
-            let remedy =
-                format!("if that command has ended, repeat `swarmctl node reboot {hostname}`");
+            let remedy = format!(
+                "it returns to service by itself; `swarmctl node reboot {hostname}` waits for that"
+            );
             add(&hostname, Finding::warning(Check::Reboot, "it is drained for a reboot", remedy));
         }
         for copy in &node.status.copies {

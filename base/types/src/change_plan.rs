@@ -96,10 +96,11 @@ impl ChangePlan {
         self.warnings.iter().cloned().chain(self.risks.iter().map(Risk::to_string)).collect()
     }
 
-    /// Whether the plan is for a node, whose change does not wait for objections as updates do.
+    /// Whether the plan is for a node, or for a move between nodes, which changes no object. These do
+    /// not wait for all objections as updates do.
     #[must_use]
     pub fn is_of_node(&self) -> bool {
-        self.objects.iter().any(ObjectPlan::is_node)
+        self.objects.is_empty() || self.objects.iter().any(ObjectPlan::is_node)
     }
 }
 

@@ -43,7 +43,7 @@ pub mod volume;
 pub use container_spec::seccomp;
 pub use image::{copies as image_copies, login, platform, tag as image_tag, trust};
 pub use network::{address_conflict, bandwidth, blocked, check as network_check, endpoint_table};
-pub use node::{fitness, host_check, memory, reboot, resources, usage};
+pub use node::{drain, fitness, host_check, memory, reboot, resources, usage};
 pub use route::certificate;
 pub use secret::bytes as secret_bytes;
 pub use service::{

@@ -1,6 +1,7 @@
 //! Nodes of the cluster. Serde only writes the view of `inspect`: the store uses protobuf, in which
 //! an absent value is zero or an empty text, and can include fields with `serde(skip)`.
 
+pub mod drain;
 pub mod fitness;
 pub mod host_check;
 pub mod memory;
@@ -13,6 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use self::drain::Drain;
 use self::fitness::{CgroupController, DiskState};
 use self::resources::Resources;
 use crate::image_tag::{NodeTag, Visibility};
@@ -41,6 +43,9 @@ pub struct Node {
     pub network_index: u32,
     #[serde(skip)]
     pub certificate: NodeCertificate,
+    /// The present or latest drain or reboot that `swarmctl` has requested.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
 }
 
 impl Node {
@@ -69,6 +74,7 @@ impl Node {
             manager_status: None,
             network_index: 0,
             certificate: NodeCertificate::default(),
+            drain: None,
         }
     }
 

@@ -5,6 +5,7 @@
 
 pub mod connection;
 pub mod credentials;
+pub mod drain;
 pub mod error;
 pub mod flags;
 pub mod home;

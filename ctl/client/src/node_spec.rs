@@ -7,6 +7,7 @@ use types::{ChangePlan, Node, NodeRole, NodeSpec};
 use crate::connection::connect::Connection;
 use crate::error::{Error, retry_if_stale};
 use crate::output;
+use crate::output::change_plan::PlanFlags;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateOutcome {
@@ -52,21 +53,66 @@ pub async fn change_stopping(
     .await
 }
 
+/// Cancels a drain that has not changed the availability yet, with an update that changes nothing.
+pub async fn cancel_drain(connection: &Connection, key: &str) -> Result<(), Error> {
+    retry_if_stale(async || {
+        let node = read(connection, key).await?;
+        if node.is_about_to_drain() {
+            let request = UpdateNodeRequest {
+                id: node.id.to_string(),
+                version: node.meta.version.index,
+                spec: Some((&node.spec).into()),
+            };
+            connection.control().update_node(request).await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
 /// Returns the effects that [`change`] would have.
 pub async fn plan(
     connection: &Connection,
     key: &str,
     edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<ChangePlan, Error> {
+    plan_moving(connection, key, false, edit).await
+}
+
+/// Like [`plan`], but the volumes of services can move away first.
+pub async fn plan_moving(
+    connection: &Connection,
+    key: &str,
+    move_volumes: bool,
+    edit: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<ChangePlan, Error> {
     let mut node = read(connection, key).await?;
     edit(&mut node.spec)?;
-    let request = PlanNodeRequest { key: node.id.to_string(), spec: Some((&node.spec).into()) };
+    let spec = Some((&node.spec).into());
+    let request = PlanNodeRequest { key: node.id.to_string(), spec, move_volumes };
     Ok(connection.control().plan_node(request).await?.into_plan()?)
 }
 
 pub async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
     let request = GetNodeRequest { key: key.to_owned() };
     Ok(connection.control().get_node(request).await?.into_view()?.node)
+}
+
+/// Prints the plan of [`set_role`] for each node.
+pub async fn print_role_plans(
+    connection: &Connection,
+    keys: &[String],
+    role: NodeRole,
+    flags: &PlanFlags,
+) -> Result<(), Error> {
+    for key in keys {
+        let planned = plan(connection, key, |spec| {
+            spec.role = role;
+            Ok(())
+        });
+        flags.print(&planned.await?)?;
+    }
+    Ok(())
 }
 
 /// Sets the role of nodes and prints the result for each. A failure does not stop the others.

@@ -124,7 +124,7 @@ impl Expectation {
     }
 }
 
-pub(crate) async fn tasks_on(connection: &Connection, node: NodeId) -> Result<Vec<Task>, Error> {
+async fn tasks_on(connection: &Connection, node: NodeId) -> Result<Vec<Task>, Error> {
     let request = ListTasksRequest { nodes: vec![node.to_string()], ..ListTasksRequest::default() };
     Ok(connection.control().list_tasks(request).await?.into_tasks()?)
 }

@@ -2,7 +2,7 @@
 //! they share with `init ssh://` and `node rm ssh://`.
 //!
 //! The client drives these operations, and keeps no state of its own. It reads each step from the
-//! machines, so repeating an interrupted command continues it.
+//! machines, so repeating an interrupted command continues it. The leader completes a single reboot.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

@@ -99,6 +99,15 @@ impl Upgrade {
     }
 
     async fn upgrade_all(&self, swarm: &Swarm, release: Option<&Release>) -> Result<(), Error> {
+        // The leader continues a reboot without the claim of its client.
+        for view in swarm.nodes().await? {
+            if view.node.drain.as_ref().is_some_and(types::drain::Drain::awaits_boot) {
+                let name = view.node.hostname();
+                return Err(Error::Failed(format!(
+                    "node {name} is being rebooted: wait for that with `swarmctl node reboot {name}`"
+                )));
+            }
+        }
         begin_with_managers(swarm).await?;
         let steps = plan::create(swarm, &self.nodes, release).await?;
         let progress = Progress::new(steps.iter().map(Step::name));

@@ -413,6 +413,14 @@ impl wire::daemon_server::Daemon for Recorder {
         Ok(Response::new(wire::LeaveResponse::default()))
     }
 
+    async fn plan_leave(
+        &self,
+        _: Request<wire::PlanLeaveRequest>,
+    ) -> GrpcResult<wire::PlanLeaveResponse> {
+        self.record("plan leave".to_owned());
+        Ok(Response::new(wire::PlanLeaveResponse::default()))
+    }
+
     async fn unlock(
         &self,
         request: Request<wire::UnlockRequest>,

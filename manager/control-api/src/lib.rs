@@ -66,7 +66,7 @@ pub use network::{
     ConnectOptions, CreatedNetwork, NetworkDetails, NetworkPeer, NetworkService, NetworkTask,
     NetworkView, SubnetUsage,
 };
-pub use node::{NodeList, NodeView};
+pub use node::{DrainOrder, DrainedVolumes, NodeList, NodeView};
 pub use notify::Notifier;
 pub use registry_login::RegistryView;
 pub use root::RotateRoot;

@@ -1,5 +1,6 @@
 //! Lists, updates and removes nodes. Rejects demotions and removals that would lose quorum.
 
+mod drain;
 mod lost_images;
 mod lost_volumes;
 mod undeclared;
@@ -17,6 +18,7 @@ use types::{
     Version,
 };
 
+pub use self::drain::{DrainOrder, DrainedVolumes};
 use crate::risks::consent;
 use crate::{ControlApi, Error, deployer, key, stops, validate};
 
@@ -75,7 +77,8 @@ impl ControlApi {
         key::node(&state, key, self.membership.self_id()).map(|node| self.node_view(node))
     }
 
-    /// Updates the labels, role or availability of a node.
+    /// Updates the labels, role or availability of a node. Another availability cancels its stored drain,
+    /// and so does the confirmation of the present one, before the drain has changed that.
     ///
     /// # Errors
     /// Fails if the spec is invalid, the node changed since it was read, or a demotion would leave
@@ -94,21 +97,23 @@ impl ControlApi {
             if node.meta.version != version {
                 return Err(Error::Stale { object: format!("node {id}") });
             }
-            let mut actions = vec![];
             if is_demotion(node, &spec) {
                 self.check_demotion(&state, node)?;
             }
+            let stored = state.cluster().ok_or(Error::NotReady)?;
+            let mut cluster = Cluster::clone(stored);
             if node.spec.role == NodeRole::Worker && spec.role == NodeRole::Manager {
-                actions.extend(redate_demotion(&state, id, self.system.now()));
-            }
-            // Two changes that are safe individually could together cost the managers or a set the
-            // majority. So these also write the cluster object, and conflict.
-            if actions.is_empty() && (is_demotion(node, &spec) || stops::has_member(&state, node)) {
-                let cluster = state.cluster().ok_or(Error::NotReady)?;
-                actions.push(Action::Update(Object::from(cluster.clone())));
+                redate_demotion(&mut cluster, id, self.system.now());
             }
             let mut changed = Node { spec: spec.clone(), ..Node::clone(node) };
             PendingReboot::forget_if_overruled(&node.spec, &mut changed.spec);
+            drain::cancel_if_overruled(node, &mut changed, &mut cluster, self.system.now());
+            let mut actions = vec![];
+            // Two changes that are safe individually could together cost the managers or a set the
+            // majority. So these also write the cluster object, and conflict.
+            if cluster != **stored || is_demotion(node, &spec) || stops::has_member(&state, node) {
+                actions.push(Action::Update(Object::from(cluster)));
+            }
             if !stops_anyway {
                 self.check_stops(&state, node, &changed)?;
             }
@@ -125,7 +130,12 @@ impl ControlApi {
     ///
     /// # Errors
     /// Fails like the update.
-    pub async fn plan_node_update(&self, key: &str, spec: NodeSpec) -> Result<ChangePlan, Error> {
+    pub async fn plan_node_update(
+        &self,
+        key: &str,
+        spec: NodeSpec,
+        volumes: DrainedVolumes,
+    ) -> Result<ChangePlan, Error> {
         validate::node_spec(&spec)?;
         let state = self.state();
         let node = key::node(&state, key, self.membership.self_id())?;
@@ -133,7 +143,8 @@ impl ControlApi {
             self.check_demotion(&state, node)?;
         }
         let changed = Node { spec, ..Node::clone(node) };
-        self.plan_node(state, changed).await
+        let api = self.clone();
+        background::blocking(move || api.plan_node(&state, changed, volumes)).await
     }
 
     /// Removes a node: revokes its certificate and marks its tasks as orphaned. Tasks that replace
@@ -314,11 +325,10 @@ fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
 
 /// The certificate of a promoted node must be newer than its last demotion. If a wrong clock has
 /// dated that in the future, the certificate would not be valid yet.
-fn redate_demotion(state: &State, node: NodeId, now: Timestamp) -> Option<Action> {
-    let mut cluster = Cluster::clone(state.cluster()?);
-    let demoted_at = cluster.access.demoted.get_mut(&node).filter(|time| time.is_ahead_of(now))?;
-    *demoted_at = now;
-    Some(Action::Update(cluster.into()))
+fn redate_demotion(cluster: &mut Cluster, node: NodeId, now: Timestamp) {
+    if let Some(time) = cluster.access.demoted.get_mut(&node).filter(|time| time.is_ahead_of(now)) {
+        *time = now;
+    }
 }
 
 #[cfg(test)]

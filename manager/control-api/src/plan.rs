@@ -4,6 +4,7 @@
 //! run until nothing changes (`simulation`). The plan is the difference to the original state.
 
 pub(crate) mod fields;
+pub(crate) mod moves;
 pub(crate) mod node;
 mod simulation;
 

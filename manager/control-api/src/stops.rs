@@ -1,17 +1,14 @@
 //! Refuses the changes of nodes and the moves whose stops would leave a service down, or would cost a
 //! set a further member.
 
-use std::collections::BTreeSet;
-
 use store::{State, without_delaying_raft};
+use types::Node;
 use types::change_plan::{Objection, ObjectionKind};
 use types::node::Availability;
 use types::reboot::PendingReboot;
 use types::service::labels::STOP_ANYWAY;
-use types::{Node, TaskId};
 
-use crate::plan::node::simulate_node;
-use crate::{ControlApi, Error};
+use crate::{ControlApi, DrainedVolumes, Error};
 
 /// Whether a request may stop tasks against the objections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +26,7 @@ impl ControlApi {
         if !can_stop_tasks {
             return Ok(());
         }
-        let simulate = || simulate_node(state, new.clone(), &self.system);
+        let simulate = || self.plan_node(state, new.clone(), DrainedVolumes::Stay);
         let mut objections = without_delaying_raft(state.tasks_count(), simulate)?.objections;
         objections.retain(|objection| match objection.kind {
             // The leader keeps these tasks on the drained node until the migration has ended.
@@ -38,15 +35,19 @@ impl ControlApi {
             ObjectionKind::NoNode => !PendingReboot::is_marked(&new.spec),
             ObjectionKind::MemberDown | ObjectionKind::Majority => true,
         });
-        let could_move = is_drain && !scheduler::movable_volumes(state, old).is_empty();
-        let moving =
-            if could_move { "take the volumes along with --move-volumes, or " } else { "" };
+        let moving = if is_drain { moving_remedy(state, old) } else { "" };
         let remedy = format!(
             "{moving}accept that with `swarmctl node update --stop-anyway`, or in Docker's client \
              with --label-add {STOP_ANYWAY}"
         );
         refuse(&objections, &remedy)
     }
+}
+
+/// The beginning of the remedy for a refused drain, if the node has volumes that could move.
+pub(crate) fn moving_remedy(state: &State, node: &Node) -> &'static str {
+    let could_move = !scheduler::movable_volumes(state, node).is_empty();
+    if could_move { "take the volumes along with --move-volumes, or " } else { "" }
 }
 
 /// Fails if there are objections.
@@ -67,10 +68,4 @@ pub(crate) fn has_member(state: &State, node: &Node) -> bool {
     let tasks = state.tasks_on_node(node.id).filter(|task| task.is_runnable());
     let mut services = tasks.filter_map(|task| state.service(task.service_id));
     services.any(|service| !state.set_of(service).is_empty())
-}
-
-/// The tasks that the moves are about to stop, except for the move with the ID `own`.
-pub(crate) fn moving_tasks(state: &State, own: Option<u64>) -> BTreeSet<TaskId> {
-    let others = state.volume_moves().iter().filter(|moving| Some(moving.id) != own);
-    others.flat_map(|moving| scheduler::tasks_to_stop(state, moving)).map(|task| task.id).collect()
 }

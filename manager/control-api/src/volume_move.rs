@@ -5,13 +5,14 @@
 use std::collections::BTreeSet;
 
 use scheduler::{MoveRequest, Stops};
-use store::State;
-use types::NodeId;
+use store::{State, without_delaying_raft};
 use types::change_plan::{Objection, ObjectionKind};
 use types::node::NodeState;
 use types::volume::is_valid_volume_name;
 use types::volume_move::{MoveReport, VolumeMove};
+use types::{ChangePlan, NodeId};
 
+use crate::plan::moves::simulate_moves;
 use crate::{ControlApi, Error, Invalid, Stopping, key, stops};
 
 /// A move with its progress.
@@ -78,7 +79,7 @@ impl ControlApi {
         former_node_warning(&state, id).or_else(|| scheduler::move_warning(&state, id))
     }
 
-    /// The objections to the stops of a move that has not begun.
+    /// Returns what a move would do.
     ///
     /// # Errors
     /// Fails like [`Self::move_volume`].
@@ -87,15 +88,26 @@ impl ControlApi {
         volume: &str,
         from: Option<&str>,
         to: Option<&str>,
-    ) -> Result<Vec<Objection>, Error> {
+    ) -> Result<ChangePlan, Error> {
         let request = self.move_request(volume, from, to)?;
         let state = self.state();
         let planned = self.planned_move(&state, request, self.new_move_id())?;
-        Ok(self.objections_to_move(&state, &planned))
+        let objections = self.objections_to_move(&state, &planned);
+        let risks = self.risks_of_moving(&state, &planned);
+        let names = Vec::from_iter(planned.volumes.iter().cloned()).join(", ");
+        let [source, target] = [planned.from, planned.to].map(|id| volumes::hostname(&state, id));
+        let mut remaining = Some((planned, None));
+        let simulate = || simulate_moves(&state, &self.system, &mut |_| Ok(remaining.take()));
+        Ok(ChangePlan {
+            objections,
+            warnings: risks.iter().map(ToString::to_string).collect(),
+            placement: vec![format!("Moving {names} from node {source} to node {target}.")],
+            ..without_delaying_raft(state.tasks_count(), simulate)?
+        })
     }
 
     fn objections_to_move(&self, state: &State, moving: &VolumeMove) -> Vec<Objection> {
-        let others = stops::moving_tasks(state, Some(moving.id));
+        let others = scheduler::moving_tasks(state, Some(moving.id));
         let stops = Stops::new(state, self.system.now()).after(&others);
         let tasks = scheduler::tasks_to_stop(state, moving);
         let of_tasks = tasks.iter().flat_map(|task| stops.objections(task, None));
@@ -161,18 +173,13 @@ impl ControlApi {
             |id: NodeId| state.node(id).map_or_else(|| id.to_string(), |node| node.hostname());
         let description = state.node(moving.to).and_then(|node| node.description.as_ref());
         let mut reports = description.into_iter().flat_map(|description| &description.volume_moves);
-        let mut pending = moving.pending.iter().filter_map(|id| state.node(*id));
-        let awaits_confirmation = pending.any(|node| {
-            matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
-                && !node.status.is_unreachable
-        });
         Ok(VolumeMoveView {
             volume_move: moving.clone(),
             objections: self.objections_to_move(&state, moving),
             from: hostname(moving.from),
             to: hostname(moving.to),
             report: reports.find(|report| report.id == id).cloned().unwrap_or_default(),
-            has_ended: moving.phase.is_decided() && !awaits_confirmation,
+            has_ended: scheduler::has_ended(&state, moving),
         })
     }
 

@@ -1,13 +1,13 @@
-//! Returns a node to service that `swarmctl node reboot` has drained, once it has rebooted. The
-//! command cannot be relied on for that, because its client may be gone or locked out.
+//! Returns a node to service that was drained for a reboot, once it has rebooted. Only its registration
+//! shows that, because boot IDs are not stored.
 
 use store::{Action, ProposeError};
-use types::reboot::{BootId, PendingReboot};
-use types::{Node, NodeId};
+use types::NodeId;
+use types::reboot::BootId;
 
 use crate::leadership::Leadership;
 
-/// Ends the drain if `boot_id` is another one than that in the node's label. The store refuses the
+/// Ends the drain if `boot_id` is another one than that before the reboot. The store refuses the
 /// change if the node has just changed, so it bypasses the writer. After an error, the node
 /// registers again.
 pub(crate) async fn finish(
@@ -17,9 +17,8 @@ pub(crate) async fn finish(
 ) -> Result<(), ProposeError> {
     let state = leadership.store.state();
     let Some((stored, boot_id)) = state.node(node).zip(boot_id) else { return Ok(()) };
-    let Some(spec) = PendingReboot::finished_by(&stored.spec, boot_id) else { return Ok(()) };
-    let availability = spec.availability;
-    let restored = Node { spec, ..Node::clone(stored) };
+    let Some(restored) = stored.after_boot(boot_id, leadership.system.now()) else { return Ok(()) };
+    let availability = restored.spec.availability;
     leadership.proposer.propose(vec![Action::Update(restored.into())]).await?;
     tracing::info!(%node, %availability, "node has returned from its reboot");
     Ok(())

@@ -7,10 +7,11 @@
 //! task is.
 //!
 //! [`VolumeMover`] advances the move of a volume between nodes from phase to phase. [`Rebalancer`]
-//! selects running tasks to move to nodes with fewer tasks.
+//! selects running tasks to move to nodes with fewer tasks. [`Drainer`] carries out drains and reboots.
 
 mod backup_watch;
 pub mod backups;
+mod drains;
 mod failures;
 mod filter;
 mod groups;
@@ -38,12 +39,14 @@ mod waiting;
 mod fixture;
 
 pub use backup_watch::BackupWatch;
+pub use drains::{DrainStep, Drainer, drain_step, healthy_replicas};
 pub use filter::is_eligible;
 pub use groups::{Unfit, UnfitGroup, unfit_groups};
 pub use moves::{
-    MoveRequest, RestoreRequest, StackMove, VolumeMover, cancel_move, cancel_return,
-    failed_returns, movable_volumes, move_warning, moves_of_return, path_users, plan_move,
-    plan_restore, prepared_return, tasks_to_stop, unrestored_volumes,
+    MoveRequest, RestoreRequest, StackMove, VolumeMover, assume_success, cancel_move,
+    cancel_moves_of_drain, cancel_return, failed_returns, has_ended, movable_volumes, move_warning,
+    moves_of_return, moving_tasks, path_users, plan_move, plan_restore, prepared_return,
+    tasks_to_stop, unrestored_volumes,
 };
 pub use neighbors::{Neighbor, Shared, neighbors};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};

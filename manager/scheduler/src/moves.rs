@@ -21,6 +21,7 @@
 //! move stopped, because the successor of that task finds the volume through the move.
 
 mod applications;
+mod forecast;
 mod imports;
 mod migrations;
 mod nodes;
@@ -31,8 +32,10 @@ mod returns;
 mod stacks;
 mod start;
 
+pub use forecast::assume_success;
+pub use nodes::has_ended;
 pub use paths::path_users;
-pub use phases::{VolumeMover, cancel_move, tasks_to_stop};
+pub use phases::{VolumeMover, cancel_move, cancel_moves_of_drain, moving_tasks, tasks_to_stop};
 pub use restores::{RestoreRequest, plan_restore, unrestored_volumes};
 pub use returns::{cancel_return, failed_returns, moves_of_return, prepared_return};
 pub use stacks::StackMove;

@@ -1,6 +1,7 @@
 //! The one decision whether a task may stop on purpose. Updates, new secrets, drains, reboots, moves
-//! and changes of roles and labels all ask [`Stops`]. An update waits for the end of its objections.
-//! The change of a node and a move are refused instead, unless they can wait for a migration.
+//! and changes of roles and labels all ask [`Stops`]. An update and a stored drain wait for the end of
+//! their objections. Other changes of a node, its departure and a move are refused instead, unless they
+//! can wait for a migration.
 //!
 //! A task that is down itself may always stop. See [`State::set_of`] for sets and their members.
 

@@ -1,17 +1,20 @@
 //! Conversions of nodes.
 
+use types::drain::{Drain, DrainPhase};
 use types::fitness::{CgroupController, DiskState};
 use types::image_tag::{ImageTag, NodeTag, TagOrigin, Visibility};
 use types::node::{
     Availability, ManagerAddresses, ManagerStatus, NodeCertificate, NodeDescription, NodeImage,
     NodeNetwork, NodeState, NodeStatus, NodeVolume, SlotName, TlsInfo,
 };
+use types::reboot::BootId;
 use types::resources::Resources;
 use types::volume_layout::{DataPaths, Layout, UsedPath};
 use types::{Node, NodeRole, NodeSpec, Platform};
 
+use super::Field;
 use super::message::{enums, messages, plain_messages};
-use crate::objects;
+use crate::{ConvertError, objects};
 
 enums! {
     DiskState = objects::DiskState { Usable, Full, ReadOnly, Unfit }
@@ -21,6 +24,20 @@ enums! {
     NodeRole = objects::NodeRole { Worker, Manager }
     Availability = objects::Availability { Active, Pause, Drain }
     NodeState = objects::NodeState { Unknown, Down, Ready, Disconnected }
+    DrainPhase = objects::DrainPhase {
+        Waiting, Moving, Spreading, Stopping, Rebooting, Recovering, Done, Failed,
+    }
+}
+
+/// Empty stands for `None`.
+impl Field<String> for Option<BootId> {
+    fn encode(&self) -> String {
+        self.as_ref().map(ToString::to_string).unwrap_or_default()
+    }
+
+    fn decode(wire: String) -> Result<Self, ConvertError> {
+        Ok(BootId::new(&wire))
+    }
 }
 
 // `Domain = Message { fields }` converts both ways. If the message is absent, `required` fails, and
@@ -28,7 +45,11 @@ enums! {
 // its default.
 messages! {
     required Node = objects::Node {
-        id, meta, spec, role, description, status, manager_status, network_index, certificate,
+        id, meta, spec, role, description, status, manager_status, network_index, certificate, drain,
+    }
+    default Drain = objects::Drain {
+        phase, since, error, moves_volumes, stops_anyway, boot_id, step_timeout, moves, replicas,
+        recovered_at,
     }
     required NodeSpec = objects::NodeSpec { name, labels, role, availability }
     default NodeDescription = objects::NodeDescription {

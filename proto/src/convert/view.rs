@@ -139,6 +139,8 @@ responses! {
     ListConfigsResponse::into_configs -> Vec<Config> = decode_list(configs);
     UpdateConfigResponse::into_services -> Vec<Service> = decode_list(services);
     PlanNodeResponse::into_plan -> ChangePlan = decode_single(plan);
+    MoveVolumeResponse::into_plan -> ChangePlan = decode_single(plan);
+    MoveStackResponse::into_plan -> ChangePlan = decode_single(plan);
     PlanServiceResponse::into_plan -> ChangePlan = decode_single(plan);
     DeployStackResponse::into_plan -> ChangePlan = decode_single(plan);
     RollbackStackResponse::into_plan -> ChangePlan = decode_single(plan);

@@ -30,6 +30,11 @@ pub mod swarm {
             include!("swarm.daemon.v1.rs");
         }
     }
+    pub mod departures {
+        pub mod v1 {
+            include!("swarm.departures.v1.rs");
+        }
+    }
     pub mod dispatcher {
         pub mod v1 {
             include!("swarm.dispatcher.v1.rs");

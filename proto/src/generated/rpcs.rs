@@ -67,6 +67,7 @@ pub mod control {
     pub const GET_NODE: Rpc<swarm::control::v1::GetNodeRequest> = Rpc::new("/swarm.control.v1.Control/GetNode");
     pub const UPDATE_NODE: Rpc<swarm::control::v1::UpdateNodeRequest> = Rpc::new("/swarm.control.v1.Control/UpdateNode");
     pub const PLAN_NODE: Rpc<swarm::control::v1::PlanNodeRequest> = Rpc::new("/swarm.control.v1.Control/PlanNode");
+    pub const DRAIN_NODE: Rpc<swarm::control::v1::DrainNodeRequest> = Rpc::new("/swarm.control.v1.Control/DrainNode");
     pub const REMOVE_NODE: Rpc<swarm::control::v1::RemoveNodeRequest> = Rpc::new("/swarm.control.v1.Control/RemoveNode");
     pub const ABANDON_VOLUMES: Rpc<swarm::control::v1::AbandonVolumesRequest> = Rpc::new("/swarm.control.v1.Control/AbandonVolumes");
     pub const MOVE_VOLUME: Rpc<swarm::control::v1::MoveVolumeRequest> = Rpc::new("/swarm.control.v1.Control/MoveVolume");
@@ -132,6 +133,7 @@ pub mod daemon {
     pub const INIT: Rpc<swarm::daemon::v1::InitRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Init");
     pub const JOIN: Rpc<swarm::daemon::v1::JoinRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Join");
     pub const LEAVE: Rpc<swarm::daemon::v1::LeaveRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Leave");
+    pub const PLAN_LEAVE: Rpc<swarm::daemon::v1::PlanLeaveRequest> = Rpc::new("/swarm.daemon.v1.Daemon/PlanLeave");
     pub const ADVERTISE: Rpc<swarm::daemon::v1::AdvertiseRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Advertise");
     pub const RECONNECT: Rpc<swarm::daemon::v1::ReconnectRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Reconnect");
     pub const UNLOCK: Rpc<swarm::daemon::v1::UnlockRequest> = Rpc::new("/swarm.daemon.v1.Daemon/Unlock");
@@ -192,6 +194,10 @@ pub mod plugins {
     pub const DISABLE: Rpc<swarm::daemon::v1::DisablePluginRequest> = Rpc::new("/swarm.daemon.v1.Plugins/Disable");
     pub const SET: Rpc<swarm::daemon::v1::SetPluginRequest> = Rpc::new("/swarm.daemon.v1.Plugins/Set");
     pub const REMOVE: Rpc<swarm::daemon::v1::RemovePluginRequest> = Rpc::new("/swarm.daemon.v1.Plugins/Remove");
+}
+pub mod departures {
+    use crate::{packages::*, rpc::Rpc};
+    pub const DEPART: Rpc<swarm::departures::v1::DepartRequest> = Rpc::new("/swarm.departures.v1.Departures/Depart");
 }
 pub mod local_containers {
     use crate::{packages::*, rpc::Rpc};

@@ -320,6 +320,9 @@ pub struct GetNodeRequest {
 pub struct GetNodeResponse {
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<NodeView>,
+    /// What its drain or reboot is doing or waiting for; empty between two steps.
+    #[prost(string, tag = "2")]
+    pub drain_progress: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateNodeRequest {
@@ -336,12 +339,32 @@ pub struct UpdateNodeResponse {
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<NodeView>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainNodeRequest {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub move_volumes: bool,
+    #[prost(bool, tag = "3")]
+    pub stop_anyway: bool,
+    /// For a reboot, the present boot ID of the machine.
+    #[prost(string, tag = "4")]
+    pub boot_id: ::prost::alloc::string::String,
+    /// The time limit of each step, in nanoseconds. Absent means 15 minutes.
+    #[prost(uint64, optional, tag = "5")]
+    pub step_timeout: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainNodeResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanNodeRequest {
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<super::super::objects::v1::NodeSpec>,
+    /// The volumes of services first move to other nodes.
+    #[prost(bool, tag = "3")]
+    pub move_volumes: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanNodeResponse {
@@ -393,7 +416,7 @@ pub struct MoveVolumeRequest {
     /// Whether to cancel the move of this volume instead, unless it has switched.
     #[prost(bool, tag = "4")]
     pub cancel: bool,
-    /// Only return the objections.
+    /// Only return the plan and the objections.
     #[prost(bool, tag = "5")]
     pub dry_run: bool,
     /// Start the move although a set would lose a further member, or its majority.
@@ -408,6 +431,8 @@ pub struct MoveVolumeResponse {
     pub id: u64,
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "3")]
+    pub plan: ::core::option::Option<ChangePlan>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetVolumeMoveRequest {
@@ -1235,6 +1260,9 @@ pub struct MoveStackRequest {
     /// One of the `sources` of an earlier response. Without it, nothing changes.
     #[prost(string, tag = "3")]
     pub from: ::prost::alloc::string::String,
+    /// Without `from`, also return the effects on tasks.
+    #[prost(bool, tag = "4")]
+    pub with_plan: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveStackResponse {
@@ -1250,6 +1278,8 @@ pub struct MoveStackResponse {
     pub paths: ::prost::alloc::vec::Vec<MovedPath>,
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "6")]
+    pub plan: ::core::option::Option<ChangePlan>,
 }
 /// A path or a device that the target of a move must have.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2468,6 +2498,13 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn drain_node(&self, request: DrainNodeRequest) -> Call<DrainNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/DrainNode",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn remove_node(
             &self,
             request: RemoveNodeRequest,
@@ -3108,6 +3145,12 @@ pub mod control_server {
             &self,
             request: Request<PlanNodeRequest>,
         ) -> Result<Response<PlanNodeResponse>, Status>;
+        /// Stores the order to drain or reboot a node, which the leader carries out. GetNode shows its progress. An
+        /// UpdateNode cancels it if it changes the availability, or changes nothing and leaves the node in service.
+        async fn drain_node(
+            &self,
+            request: Request<DrainNodeRequest>,
+        ) -> Result<Response<DrainNodeResponse>, Status>;
         async fn remove_node(
             &self,
             request: Request<RemoveNodeRequest>,
@@ -3434,6 +3477,9 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/PlanNode" => {
                     call.single(self, Self::plan_node, one)
+                }
+                "/swarm.control.v1.Control/DrainNode" => {
+                    call.single(self, Self::drain_node, one)
                 }
                 "/swarm.control.v1.Control/RemoveNode" => {
                     call.single(self, Self::remove_node, one)

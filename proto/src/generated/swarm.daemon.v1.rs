@@ -204,9 +204,20 @@ pub struct ReconnectRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReconnectResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanLeaveRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanLeaveResponse {
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<super::super::control::v1::ChangePlan>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveRequest {
+    /// Also leave as a manager. This includes `stop_anyway`.
     #[prost(bool, tag = "1")]
     pub force: bool,
+    /// Do not ask the managers whether the tasks may stop.
+    #[prost(bool, tag = "2")]
+    pub stop_anyway: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveResponse {
@@ -1491,6 +1502,13 @@ pub mod daemon_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn plan_leave(&self, request: PlanLeaveRequest) -> Call<PlanLeaveResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/PlanLeave",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn advertise(&self, request: AdvertiseRequest) -> Call<AdvertiseResponse> {
             self.0
                 .call(
@@ -1581,6 +1599,11 @@ pub mod daemon_server {
             &self,
             request: Request<LeaveRequest>,
         ) -> Result<Response<LeaveResponse>, Status>;
+        /// Asks the managers what would happen to the tasks if this node left.
+        async fn plan_leave(
+            &self,
+            request: Request<PlanLeaveRequest>,
+        ) -> Result<Response<PlanLeaveResponse>, Status>;
         /// Replaces the list of addresses at which other nodes reach this one as a manager.
         async fn advertise(
             &self,
@@ -1641,6 +1664,9 @@ pub mod daemon_server {
                 "/swarm.daemon.v1.Daemon/Init" => call.single(self, Self::init, one),
                 "/swarm.daemon.v1.Daemon/Join" => call.single(self, Self::join, one),
                 "/swarm.daemon.v1.Daemon/Leave" => call.single(self, Self::leave, one),
+                "/swarm.daemon.v1.Daemon/PlanLeave" => {
+                    call.single(self, Self::plan_leave, one)
+                }
                 "/swarm.daemon.v1.Daemon/Advertise" => {
                     call.single(self, Self::advertise, one)
                 }

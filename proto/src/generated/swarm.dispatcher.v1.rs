@@ -744,6 +744,9 @@ pub struct NodeNotice {
     pub manager_addresses: ::prost::alloc::vec::Vec<
         super::super::objects::v1::ManagerAddresses,
     >,
+    /// The machine must reboot if this is its boot ID.
+    #[prost(string, tag = "261")]
+    pub ending_boot_id: ::prost::alloc::string::String,
 }
 /// Mirrors `base/types/src/volume/owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -232,6 +232,7 @@ pub mod maintenance_server {
             &self,
             request: Request<ConfirmRequest>,
         ) -> Result<Response<ConfirmResponse>, Status>;
+        /// Reboots at once, without a drain.
         async fn reboot(
             &self,
             request: Request<RebootRequest>,

@@ -929,6 +929,35 @@ pub struct Node {
     pub network_index: u32,
     #[prost(message, optional, tag = "40")]
     pub certificate: ::core::option::Option<NodeCertificate>,
+    #[prost(message, optional, tag = "81")]
+    pub drain: ::core::option::Option<Drain>,
+}
+/// Mirrors `base/types/src/node/drain.rs`, which describes the fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Drain {
+    #[prost(enumeration = "DrainPhase", tag = "1")]
+    pub phase: i32,
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub moves_volumes: bool,
+    #[prost(bool, tag = "5")]
+    pub stops_anyway: bool,
+    #[prost(string, tag = "6")]
+    pub boot_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub step_timeout: u64,
+    #[prost(uint64, repeated, tag = "8")]
+    pub moves: ::prost::alloc::vec::Vec<u64>,
+    #[prost(btree_map = "string, uint64", tag = "9")]
+    pub replicas: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    #[prost(uint64, tag = "10")]
+    pub recovered_at: u64,
 }
 /// Data about the certificates that managers issued for a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3109,6 +3138,50 @@ impl MountKind {
             "MOUNT_KIND_TMPFS" => Some(Self::Tmpfs),
             "MOUNT_KIND_VOLUME" => Some(Self::Volume),
             "MOUNT_KIND_IMAGE" => Some(Self::Image),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DrainPhase {
+    Waiting = 0,
+    Moving = 1,
+    Spreading = 2,
+    Stopping = 3,
+    Rebooting = 4,
+    Recovering = 5,
+    Done = 6,
+    Failed = 7,
+}
+impl DrainPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Waiting => "DRAIN_PHASE_WAITING",
+            Self::Moving => "DRAIN_PHASE_MOVING",
+            Self::Spreading => "DRAIN_PHASE_SPREADING",
+            Self::Stopping => "DRAIN_PHASE_STOPPING",
+            Self::Rebooting => "DRAIN_PHASE_REBOOTING",
+            Self::Recovering => "DRAIN_PHASE_RECOVERING",
+            Self::Done => "DRAIN_PHASE_DONE",
+            Self::Failed => "DRAIN_PHASE_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DRAIN_PHASE_WAITING" => Some(Self::Waiting),
+            "DRAIN_PHASE_MOVING" => Some(Self::Moving),
+            "DRAIN_PHASE_SPREADING" => Some(Self::Spreading),
+            "DRAIN_PHASE_STOPPING" => Some(Self::Stopping),
+            "DRAIN_PHASE_REBOOTING" => Some(Self::Rebooting),
+            "DRAIN_PHASE_RECOVERING" => Some(Self::Recovering),
+            "DRAIN_PHASE_DONE" => Some(Self::Done),
+            "DRAIN_PHASE_FAILED" => Some(Self::Failed),
             _ => None,
         }
     }

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use prost::Message;
 use proto::rpc::Rpc;
 use proto::rpcs::{
-    backups, builds, ca, containers, control, daemon, dispatcher, events, image_transfer, images,
-    local_containers, local_networks, log_broker, maintenance, node, plugins, raft,
-    volume_transfer, volumes,
+    backups, builds, ca, containers, control, daemon, departures, dispatcher, events,
+    image_transfer, images, local_containers, local_networks, log_broker, maintenance, node,
+    plugins, raft, volume_transfer, volumes,
 };
 use transport::authorize::Caller;
 use types::EventKind::{self, Builder, Container, Daemon, Image, Network, Volume};
@@ -97,6 +97,9 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(control::GET_NODE, READ),
         in_raft_log(control::UPDATE_NODE, WRITE),
         unrecorded(control::PLAN_NODE, WRITE),
+        in_raft_log(control::DRAIN_NODE, WRITE),
+        // A node can only ask for itself.
+        unrecorded(departures::DEPART, NODES),
         in_raft_log(control::REMOVE_NODE, WRITE),
         in_raft_log(control::ABANDON_VOLUMES, WRITE),
         in_raft_log(control::MOVE_VOLUME, WRITE),
@@ -170,6 +173,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         recorded(daemon::INIT, LOCAL, Daemon),
         recorded(daemon::JOIN, LOCAL, Daemon),
         recorded(daemon::LEAVE, LOCAL, Daemon),
+        unrecorded(daemon::PLAN_LEAVE, LOCAL),
         recorded(daemon::ADVERTISE, LOCAL, Daemon),
         recorded(daemon::RECONNECT, LOCAL, Daemon),
         recorded(daemon::UNLOCK, LOCAL, Daemon),

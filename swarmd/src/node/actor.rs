@@ -55,6 +55,8 @@ pub(super) struct NodeActor {
     pub(super) announcements_tx: watch::Sender<Announcement>,
     /// Set when the Raft log is damaged or was replaced in a recovery: its deletion keeps a copy.
     pub(super) must_archive_log: bool,
+    /// Whether the latest notice has ordered the end of this boot.
+    pub(super) has_reboot_order: bool,
 }
 
 enum StepOutcome {
@@ -95,6 +97,7 @@ impl NodeActor {
             announcements,
             announcements_tx,
             must_archive_log: false,
+            has_reboot_order: false,
             settings,
             notices,
             notices_tx,

@@ -6,7 +6,9 @@ use super::actor::{NodeActor, Waiter};
 use super::facts::{Attempts, Request};
 use super::{Command, ManagerHandle, SettingsChange};
 use crate::Error;
+use crate::membership::departure::Managers;
 use crate::membership::leave;
+use crate::node::dialer::reachable_addr;
 use crate::node::running_manager::RunningManager;
 use crate::state_dir::Settings;
 
@@ -30,6 +32,7 @@ impl NodeActor {
                 self.facts.request = Some(Request::Stop);
                 *waiter = Waiter::Stop(response);
             }
+            Command::Managers { response } => drop(response.send(self.managers())),
             Command::Manager { response } => {
                 let running = self.manager.as_ref().map(RunningManager::inner);
                 let handle = running.map(|manager| ManagerHandle {
@@ -50,6 +53,15 @@ impl NodeActor {
         // The caller waits for the restart, which the status must show by then.
         self.publish();
         Ok(settings)
+    }
+
+    fn managers(&self) -> Result<Managers, Error> {
+        if self.is_locked() {
+            return Err(Error::LeaveLocked);
+        }
+        let reachable = |addr: &String| reachable_addr(addr, &self.tls, &self.settings);
+        let addrs = self.manager_addrs().iter().map(reachable).collect();
+        Ok(Managers { tls: self.tls.clone(), addrs })
     }
 
     /// The node only knows its certificate once its keys are decrypted.

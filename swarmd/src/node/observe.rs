@@ -121,11 +121,25 @@ impl NodeActor {
         }
     }
 
+    /// Carries out each order once. The leader repeats it until the node has another boot ID.
+    async fn reboot_if_ordered(&mut self, notice: &NodeNotice) {
+        let is_ordered = notice.ending_boot.is_some()
+            && notice.ending_boot == crate::state_dir::machine_identity::boot_id();
+        let was_ordered = std::mem::replace(&mut self.has_reboot_order, is_ordered);
+        if is_ordered
+            && !was_ordered
+            && let Err(status) = crate::maintenance::reboot().await
+        {
+            tracing::error!(error = status.message(), "failed to reboot");
+        }
+    }
+
     async fn handle_notice(&mut self, notice: NodeNotice) {
         if let Err(error) = self.adopt_roots(&notice.root_bundle_pem).await {
             tracing::error!(error = chain(&error), "rejected root CA certificates sent by manager");
         }
         self.store_managers(&notice);
+        self.reboot_if_ordered(&notice).await;
         let role = notice.node.spec.role;
         let renew_now = notice.node.certificate.renew_now;
         self.facts.record_notice(role, renew_now);

@@ -206,6 +206,7 @@ impl RunningManager {
                 self.api().clone(),
             ))
             .add_service(backups)
+            .add_service(crate::membership::departure::service(self.api().clone()))
             .add_service(events.into_service());
         let admission = AcceptPolicy {
             is_bulk: false,

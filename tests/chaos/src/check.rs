@@ -48,6 +48,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("schedule", managers::check_scheduled_job),
     ("volume", containers::check_volume),
     ("stops", containers::check_stops),
+    ("members", containers::check_members),
     ("replacements", containers::check_replacements),
     ("local", containers::check_local),
     ("requests", requests::check),

@@ -213,6 +213,8 @@ pub enum Role {
     Reader,
     /// A task of the service that polls the database, not a worker node.
     Worker,
+    /// One of the three members of a set, each with a volume of its own.
+    Member,
     /// A task of the job that is scheduled for every minute, with the overlap policy `allow`. It
     /// exits at once.
     Job,

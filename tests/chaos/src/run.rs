@@ -18,6 +18,7 @@ mod installation;
 mod laptop;
 mod lost_disk;
 mod machine;
+mod members;
 mod notifications;
 mod operator;
 mod passwords;
@@ -136,6 +137,7 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     })?;
     if is_long(schedule) {
         truth::install(cluster)?;
+        members::install(cluster)?;
     }
     let mut diary = is_long(schedule).then(|| Diary::install(cluster)).transpose()?;
     cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
@@ -152,6 +154,7 @@ fn run_application(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
     if is_long(schedule) {
         cluster.record_error("removal", truth::remove(cluster));
         cluster.record_error("removal", diary::remove(cluster));
+        cluster.record_error("removal", members::remove(cluster));
     }
     cluster.record_error("removal", application::remove(cluster));
     resources::record_final_counts(cluster, &baseline);

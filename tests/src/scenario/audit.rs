@@ -29,6 +29,13 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
             Action::Update(Object::Service(new)) if planner == "volume mover" => {
                 state.service(new.id).is_some_and(|stored| stored.is_stopped && !new.is_stopped)
             }
+            // It moves a replica ahead.
+            Action::Update(Object::Service(new)) if planner == "drainer" => {
+                state.service(new.id).is_some_and(|stored| {
+                    let rebalancing = stored.rebalancing.clone();
+                    types::Service { rebalancing, ..types::Service::clone(new) } == **stored
+                })
+            }
             Action::Update(Object::Service(_)) => {
                 matches!(planner, "orchestrator" | "job starter" | "rebalancer" | "error rates")
             }
@@ -55,7 +62,7 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
                 planner == "allocator" && has_same_states
             }
             Action::Update(Object::Cluster(_)) => {
-                matches!(planner, "gossip keys" | "volume mover" | "backup watch")
+                matches!(planner, "gossip keys" | "volume mover" | "backup watch" | "drainer")
             }
             Action::Update(Object::Node(node)) => {
                 state.node(node.id).is_some_and(|stored| may_update_node(planner, stored, node))
@@ -90,6 +97,10 @@ fn may_update_node(planner: &str, stored: &types::Node, new: &types::Node) -> bo
     match planner {
         // A failover writes its source unchanged, so that it fails if that node has returned.
         "backup watch" => stored == new,
+        "drainer" => {
+            types::Node { spec: stored.spec.clone(), drain: stored.drain.clone(), ..new.clone() }
+                == *stored
+        }
         "volume mover" => without_slots(stored) == without_slots(new),
         _ => false,
     }

@@ -11,6 +11,7 @@
 
 mod command;
 mod disk;
+mod drains;
 mod excuses;
 mod ledger;
 mod operator;

@@ -7,6 +7,7 @@ use proto::dispatcher as wire;
 use types::Node;
 use types::backup::{BackupOrder, Lease, TestOrder};
 use types::node::ManagerAddresses;
+use types::reboot::BootId;
 use types::trust::TrustedKey;
 use types::volume_move::MoveOrder;
 use types::volume_owner::OwnerList;
@@ -33,6 +34,8 @@ pub struct NodeNotice {
     /// The leases that this node renews, or ends if their duration is zero.
     pub leases: Vec<Lease>,
     pub volume_owners: Arc<OwnerList>,
+    /// The machine must reboot if this is its boot ID.
+    pub ending_boot: Option<BootId>,
 }
 
 impl TryFrom<wire::NodeNotice> for NodeNotice {
@@ -50,6 +53,7 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
             manager_addresses: manager_addresses.collect::<Result<_, _>>()?,
             root_bundle_pem: notice.root_bundle_pem,
             is_locked: notice.locked,
+            ending_boot: BootId::new(&notice.ending_boot_id),
             trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
             volume_moves: volume_moves.collect::<Result<_, _>>()?,
             backups: notice.backups.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,

@@ -1,7 +1,7 @@
-//! The state of `swarmctl node reboot`, which a label of the node keeps while it is drained.
+//! The label that a node has while it is drained for a reboot.
 //!
 //! The label has the earlier availability and boot ID, as in `swarm.reboot=active 3f2a`. The leader
-//! and a repeated command thus know whether the machine has rebooted, and what to restore.
+//! thus knows whether the machine has rebooted, and what to restore.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use crate::node::Availability;
 const LABEL: &str = "swarm.reboot";
 
 /// The random ID that Linux chooses at each boot. A restart of the daemon does not change it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct BootId(String);
 
 impl BootId {

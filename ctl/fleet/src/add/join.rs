@@ -225,7 +225,7 @@ impl<'a> Joiner<'a> {
         self.swarm
             .persist(async |connection| node_spec::change(connection, id, demote).await)
             .await?;
-        daemon.daemon()?.leave(LeaveRequest { force: true }).await?;
+        daemon.daemon()?.leave(LeaveRequest { force: true, stop_anyway: true }).await?;
         // The managers refuse the removal until the demotion is complete.
         retry(READY_TIMEOUT, async || {
             let removal = RemoveNodeRequest { key: id.to_owned(), force: true };

@@ -1,4 +1,4 @@
-//! `swarmctl volume move`, and the moves of all needed volumes before a node is drained.
+//! `swarmctl volume move`, and the progress of all moves.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,24 +6,20 @@ use std::time::Duration;
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
-use ctl_client::node_spec;
 use ctl_client::objections::Overrule;
+use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use proto::control::{GetVolumeMoveRequest, ListNeededVolumesRequest, MoveVolumeRequest};
 use proto::convert::MoveView;
 use tokio::time::Instant;
 use types::change_plan::ObjectionKind;
-use types::node::{Availability, NodeSpec};
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, MoveStep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long requests for the progress may fail, for example during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
-const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time that a member has to become healthy on its new node.
-const MEMBER_WAIT_MAX: Duration = Duration::from_mins(15);
 
 /// Move a volume and its tasks to another node
 #[derive(Args, Debug)]
@@ -34,6 +30,8 @@ const MEMBER_WAIT_MAX: Duration = Duration::from_mins(15);
 
 The tasks stop only while the last changes are copied. Their other volumes move too. The old copy
 stays on its node under another name, until you remove it.")]
+// The plan hides no values.
+#[command(mut_arg("show_values", |flag| flag.hide(true)))]
 pub struct Move {
     /// Volume name
     #[arg(value_name = "VOLUME")]
@@ -45,8 +43,10 @@ pub struct Move {
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
     /// Cancel its move, so that it stays on its node
-    #[arg(long, conflicts_with = "to")]
+    #[arg(long, conflicts_with_all = ["to", "plan"])]
     cancel: bool,
+    #[command(flatten)]
+    plan: PlanFlags,
     #[command(flatten)]
     overrule: Overrule,
 }
@@ -65,14 +65,18 @@ impl Move {
             from: from.unwrap_or_default().to_owned(),
             to: self.to.unwrap_or_default(),
             cancel: self.cancel,
-            dry_run: false,
+            dry_run: self.plan.plan,
             stop_anyway: self.overrule.stop_anyway,
         };
+        let started = connection.control().move_volume(request).await?;
+        if self.plan.plan {
+            return self.plan.print(&started.into_plan()?);
+        }
         if self.cancel {
-            connection.control().move_volume(request).await?;
             return Ok(output::line(&self.name)?);
         }
-        let moved = move_volume(&connection, request, &mut BTreeSet::new()).await?;
+        output::warnings(&started.warnings);
+        let moved = finish(&connection, started.id).await?;
         Ok(moved.iter().try_for_each(output::line)?)
     }
 }
@@ -84,94 +88,9 @@ pub async fn needed_volumes(connection: &Connection, node: &str) -> Result<Vec<S
     Ok(connection.control().list_needed_volumes(request).await?.volumes)
 }
 
-/// Moves all volumes that services need away from a node, one after the other, and returns their
-/// names. A failure does not prevent the other moves. Each move waits until the sets of the node have
-/// all their members.
+/// Waits for the end of a move, and returns its volumes unless it was canceled.
 #[boxed::local_future]
-pub async fn empty_node(
-    connection: &Connection,
-    node: &str,
-    stop_anyway: bool,
-) -> Result<BTreeSet<String>, Error> {
-    let mut tried = BTreeSet::new();
-    let mut errors = vec![];
-    loop {
-        let needed = needed_volumes(connection, node).await?;
-        let Some(volume) = needed.iter().find(|volume| !tried.contains(*volume)).cloned() else {
-            // A move also fails if its volume is removed meanwhile, which leaves nothing to do.
-            errors.retain(|(volume, _)| needed.contains(volume));
-            Error::join(errors.into_iter().map(|(_, error)| error).collect())?;
-            return Ok(tried);
-        };
-        if !stop_anyway {
-            wait_for_members(connection, node).await?;
-        }
-        tried.insert(volume.clone());
-        let name = volume.clone();
-        // With an empty `to`, the managers select the target node.
-        let request = MoveVolumeRequest {
-            volume,
-            from: node.to_owned(),
-            stop_anyway,
-            ..MoveVolumeRequest::default()
-        };
-        match move_volume(connection, request, &mut tried).await {
-            Ok(_) => {}
-            Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
-            Err(error) => errors.push((name, error)),
-        }
-    }
-}
-
-/// Says which member is down, in a set that also has a member on this node.
-async fn missing_member(connection: &Connection, node: &str) -> Result<Option<String>, Error> {
-    let drain = |spec: &mut NodeSpec| {
-        spec.availability = Availability::Drain;
-        Ok(())
-    };
-    let mut objections = node_spec::plan(connection, node, drain).await?.objections.into_iter();
-    Ok(objections.find(|found| found.kind == ObjectionKind::MemberDown).map(|found| found.reason))
-}
-
-async fn wait_for_members(connection: &Connection, node: &str) -> Result<(), Error> {
-    let start = Instant::now();
-    let mut has_said = false;
-    while let Some(reason) = missing_member(connection, node).await? {
-        if start.elapsed() > MEMBER_WAIT_MAX {
-            return Err(Error::Failed(format!(
-                "the other volumes stay on node {node}, because {reason}: repair that member, or \
-                 add --stop-anyway"
-            )));
-        }
-        if !std::mem::replace(&mut has_said, true) {
-            output::note(format!("The next move waits while {reason}."));
-        }
-        tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
-    }
-    Ok(())
-}
-
-/// Starts a move, waits for its end, and returns the moved volumes. A move can include further
-/// volumes of the same tasks. All are added to `tried`, also if the move is canceled.
-async fn move_volume(
-    connection: &Connection,
-    request: MoveVolumeRequest,
-    tried: &mut BTreeSet<String>,
-) -> Result<BTreeSet<String>, Error> {
-    let started = connection.control().move_volume(request).await?;
-    for warning in &started.warnings {
-        output::note(format!("warning: {warning}"));
-    }
-    finish(connection, started.id, tried).await
-}
-
-/// Waits for the end of a move, adds its volumes to `tried`, and returns them unless it was canceled.
-#[boxed::local_future]
-pub async fn finish(
-    connection: &Connection,
-    id: u64,
-    tried: &mut BTreeSet<String>,
-) -> Result<BTreeSet<String>, Error> {
+pub async fn finish(connection: &Connection, id: u64) -> Result<BTreeSet<String>, Error> {
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
@@ -180,7 +99,6 @@ pub async fn finish(
         )),
     };
     let MoveView { volume_move, from: source, to: target, .. } = view;
-    tried.extend(volume_move.volumes.iter().cloned());
     if volume_move.phase == MovePhase::Canceled {
         let names = Vec::from_iter(volume_move.volumes).join(", ");
         let error = volume_move.error;
@@ -237,7 +155,7 @@ pub async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
 
 fn describe(view: MoveView) -> String {
     let MoveView { volume_move, to, report, objections, .. } = view;
-    let migration = objections.iter().find(|found| found.kind == ObjectionKind::Migration);
+    let awaited = objections.iter().find(|found| found.kind != ObjectionKind::Majority);
     let activity = match volume_move.phase {
         MovePhase::Copying
             if volume_move.restore.is_some()
@@ -247,7 +165,7 @@ fn describe(view: MoveView) -> String {
             "verifying".to_owned()
         }
         MovePhase::Stopping if volume_move.restore.is_some() => "stopping tasks".to_owned(),
-        MovePhase::Copying if report.step == MoveStep::CaughtUp => migration
+        MovePhase::Copying if report.step == MoveStep::CaughtUp => awaited
             .map_or("waiting for the images of its tasks".to_owned(), |objection| {
                 format!("waiting, because {}", objection.reason)
             }),

@@ -3,9 +3,10 @@
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
-use ctl_client::node_spec::set_role;
+use ctl_client::node_spec::{print_role_plans, set_role};
 use ctl_client::objections::Overrule;
 use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use proto::control::{GetClusterRequest, GetNodeRequest};
 use types::route::RouteList;
 use types::{Node, NodeRole};
@@ -18,10 +19,14 @@ const HOSTS_SHOWN_MAX: usize = 5;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node demote n3")]
+// The plan hides no values.
+#[command(mut_arg("show_values", |flag| flag.hide(true)))]
 pub(crate) struct Demote {
     /// Node ID, hostname or unique ID prefix
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
+    #[command(flatten)]
+    plan: PlanFlags,
     #[command(flatten)]
     overrule: Overrule,
 }
@@ -29,6 +34,9 @@ pub(crate) struct Demote {
 impl Demote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        if self.plan.plan {
+            return print_role_plans(&connection, &self.nodes, NodeRole::Worker, &self.plan).await;
+        }
         // The daemon can be one of these managers, and then answers no request after the change.
         // The change itself reports all errors.
         let warnings = self.lost_proxies(&connection).await.unwrap_or_default();

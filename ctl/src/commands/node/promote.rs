@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
-use ctl_client::node_spec::set_role;
+use ctl_client::node_spec::{print_role_plans, set_role};
 use ctl_client::objections::Overrule;
 use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use proto::control::GetNodeRequest;
 use tokio::time::{Instant, sleep, timeout_at};
 use types::NodeRole;
@@ -21,10 +22,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node promote n2 n3")]
+// The plan hides no values.
+#[command(mut_arg("show_values", |flag| flag.hide(true)))]
 pub(crate) struct Promote {
     /// Node ID, hostname or unique ID prefix
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
+    #[command(flatten)]
+    plan: PlanFlags,
     #[command(flatten)]
     overrule: Overrule,
 }
@@ -32,6 +37,9 @@ pub(crate) struct Promote {
 impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        if self.plan.plan {
+            return print_role_plans(&connection, &self.nodes, NodeRole::Manager, &self.plan).await;
+        }
         set_role(&connection, &self.nodes, NodeRole::Manager, self.overrule.stop_anyway).await?;
         // The user may stop another manager next, which needs the votes of the new ones.
         let deadline = Instant::now() + VOTE_WAIT_MAX;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::connection::daemon_address::SshHost;
+use ctl_client::drain::Until;
 use ctl_client::error::Error;
 use ctl_client::node_spec;
 use ctl_client::output;
 use ctl_fleet::machine::Machine;
 use ctl_fleet::swarm::{Swarm, retry};
 use ctl_local::volume::mv::needed_volumes;
-use proto::control::RemoveNodeRequest;
+use proto::control::{DrainNodeRequest, RemoveNodeRequest};
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, LeaveRequest, ListVolumesRequest};
 use types::node::{Availability, NodeState};
@@ -150,13 +151,10 @@ async fn remove_node(swarm: &Swarm, machine: &Machine, node: &Node) -> Result<()
     let key = node.id.as_str();
     let connection = swarm.connection().await?;
     if machine.membership().is_some() {
-        node_spec::change(&connection, key, |spec| {
-            spec.availability = Availability::Drain;
-            Ok(())
-        })
-        .await?;
+        let request = DrainNodeRequest { key: key.to_owned(), ..DrainNodeRequest::default() };
+        let skipped = drain::begin(&connection, request).await?;
         output::note(format_args!("{}: moving the tasks of its node {key}", machine.name()));
-        drain::wait(&connection, key).await?;
+        drain::wait(&connection, key, Until::Done, skipped).await?;
         // A task can have created a volume since the first check.
         check_not_needed(&connection, node).await?;
         node_spec::change(&connection, key, |spec| {
@@ -168,7 +166,7 @@ async fn remove_node(swarm: &Swarm, machine: &Machine, node: &Node) -> Result<()
         // The daemon refuses to leave until its demotion is complete.
         retry(CHANGE_TIMEOUT, async || {
             if daemon.daemon()?.get_status(GetStatusRequest {}).await?.state() != State::Inactive {
-                daemon.daemon()?.leave(LeaveRequest { force: false }).await?;
+                daemon.daemon()?.leave(LeaveRequest::default()).await?;
             }
             Ok(())
         })

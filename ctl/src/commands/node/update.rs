@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::drain::Until;
 use ctl_client::error::Error;
 use ctl_client::flags::membership::{AvailabilityFlag, RoleFlag};
 use ctl_client::flags::parse::key_value;
@@ -12,10 +13,11 @@ use ctl_client::node_spec;
 use ctl_client::objections::Overrule;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
-use ctl_local::volume::mv::empty_node as move_volumes_away;
+use proto::control::DrainNodeRequest;
 use types::NodeSpec;
 use types::change_plan::{Objection, ObjectionKind};
 use types::node::NodeVolume;
+use types::service::labels::STOP_ANYWAY;
 use types::volume::is_old_copy_name;
 
 use super::drain;
@@ -38,10 +40,10 @@ pub(crate) struct Update {
     #[arg(long, value_enum, ignore_case = true)]
     availability: Option<AvailabilityFlag>,
     /// Wait until a drained node has no tasks, and their replacements are healthy
-    #[arg(long, conflicts_with = "plan")]
+    #[arg(long)]
     wait: bool,
     /// Move the volumes of services to other nodes before the drain
-    #[arg(long, conflicts_with = "plan")]
+    #[arg(long)]
     move_volumes: bool,
     #[command(flatten)]
     timeout: WaitTimeout,
@@ -80,55 +82,74 @@ impl Update {
             return Err(Error::Usage(problem.to_owned()));
         }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
+        let plan = node_spec::plan_moving(&connection, &self.node, self.move_volumes, apply).await;
         if self.plan.plan {
-            let plan = node_spec::plan(&connection, &self.node, apply).await?;
-            return self.plan.print(&plan);
+            return self.plan.print(&plan?);
         }
-        let stop_anyway = self.overrule.stop_anyway;
-        let mut moved_volumes = BTreeSet::new();
-        if self.move_volumes {
-            // Planning validates the change, so that an invalid one moves no volume.
-            node_spec::plan(&connection, &self.node, apply).await?;
-            // The volumes move before the drain: services keep running during the copy, and can
-            // start on this node again if a move fails.
-            moved_volumes = move_volumes_away(&connection, &self.node, stop_anyway).await?;
+        // The plan only describes the change, which reports its own errors.
+        let plan = plan.unwrap_or_default();
+        let stop_anyway = self.overrule.stop_anyway
+            || self.label_add.iter().any(|(key, value)| key == STOP_ANYWAY && value != "false");
+        let mut warnings = plan.warnings_and_risks();
+        for Objection { kind, reason, .. } in plan.objections {
+            match kind {
+                ObjectionKind::Migration if is_drain => {
+                    output::note(format!("The drain waits while {reason}."));
+                }
+                ObjectionKind::MemberDown if !stop_anyway => {}
+                _ => warnings.push(reason),
+            }
         }
-        let mut warnings = self.change(&connection, is_drain).await?;
-        if self.move_volumes {
-            // A task can have created another volume on the node during the first moves.
-            moved_volumes.extend(move_volumes_away(&connection, &self.node, stop_anyway).await?);
-            let description = node_spec::read(&connection, &self.node).await?.description;
-            let volumes = description.unwrap_or_default().volumes;
-            warnings.extend(volumes_warning(&self.node, &volumes, &moved_volumes));
+        if is_drain {
+            return Box::pin(self.drain(&connection, stop_anyway, warnings)).await;
+        }
+        node_spec::change_stopping(&connection, &self.node, stop_anyway, apply).await?;
+        if self.availability.is_some() {
+            node_spec::cancel_drain(&connection, &self.node).await?;
         }
         output::line(&self.node)?;
-        for warning in warnings {
-            output::note(format!("warning: {warning}"));
-        }
-        if self.wait {
-            let wait = drain::wait(&connection, &self.node);
-            let progress_command = format!("node ps {}", self.node);
-            self.timeout.limit(wait, &progress_command).await?;
-        }
+        output::warnings(&warnings);
         Ok(())
     }
 
-    /// Stores the change, and returns the warnings.
-    async fn change(&self, connection: &Connection, is_drain: bool) -> Result<Vec<String>, Error> {
+    /// The labels and the role only change once the node is drained, so that they stop no task earlier.
+    async fn drain(
+        &self,
+        connection: &Connection,
+        stop_anyway: bool,
+        mut warnings: Vec<String>,
+    ) -> Result<(), Error> {
+        let key = &self.node;
         let apply = |spec: &mut NodeSpec| self.apply(spec);
-        // The plan only describes the change, which reports its own errors.
-        let plan = node_spec::plan(connection, &self.node, apply).await.unwrap_or_default();
-        node_spec::change_stopping(connection, &self.node, self.overrule.stop_anyway, apply)
-            .await?;
-        let mut warnings = plan.warnings_and_risks();
-        for Objection { kind, reason, .. } in plan.objections {
-            if is_drain && kind == ObjectionKind::Migration {
-                output::note(format!("The drain waits while {reason}."));
-            } else {
-                warnings.push(reason);
-            }
+        let changes_more =
+            self.role.is_some() || !self.label_add.is_empty() || !self.label_rm.is_empty();
+        if changes_more {
+            // Planning validates the change, so that an invalid one begins no drain.
+            node_spec::plan(connection, key, apply).await?;
         }
-        Ok(warnings)
+        let move_volumes = self.move_volumes;
+        let request =
+            DrainNodeRequest { key: key.clone(), move_volumes, stop_anyway, ..Default::default() };
+        let skipped = drain::begin(connection, request).await?;
+        let progress_command = format!("node inspect {key}");
+        let drained = drain::wait(connection, key, Until::Drained, skipped);
+        let moved = self.timeout.limit(drained, &progress_command).await?;
+        let node = node_spec::read(connection, key).await?;
+        if move_volumes {
+            let volumes = node.description.unwrap_or_default().volumes;
+            warnings.extend(volumes_warning(key, &volumes, &moved));
+        }
+        if changes_more {
+            node_spec::change_stopping(connection, key, stop_anyway, apply).await?;
+        }
+        output::line(key)?;
+        output::warnings(&warnings);
+        if self.wait {
+            let shown = node.drain.map_or(0, |drain| drain.moves.len());
+            let done = drain::wait(connection, key, Until::Done, shown);
+            self.timeout.limit(done, &format!("node ps {key}")).await?;
+        }
+        Ok(())
     }
 
     fn apply(&self, spec: &mut NodeSpec) -> Result<(), Error> {

@@ -9,6 +9,7 @@ use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use proto::control::{MoveStackRequest, MovedPath};
 use types::change_plan::{ObjectEffect, ObjectPlan};
 use types::stack::home::FoundPaths;
@@ -33,6 +34,8 @@ const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(30);
 The services stop only while the last changes are copied. Absolute paths and devices are not copied,
 so the node must have them. Replicas without data, members of sets, and services whose constraints
 exclude the node stay where they are.")]
+// The plan hides no values.
+#[command(mut_arg("show_values", |flag| flag.hide(true)))]
 pub(crate) struct Move {
     #[command(flatten)]
     stack: StackName,
@@ -44,6 +47,8 @@ pub(crate) struct Move {
     yes: bool,
     #[command(flatten)]
     timeout: WaitTimeout,
+    #[command(flatten)]
+    plan: PlanFlags,
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
@@ -53,13 +58,21 @@ impl Move {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let name = self.stack.clone().resolve(host).await?;
         let connection = host.connect().await?;
-        let request =
-            MoveStackRequest { name: name.clone(), to: self.to.clone(), from: String::new() };
+        let request = MoveStackRequest {
+            name: name.clone(),
+            to: self.to.clone(),
+            from: String::new(),
+            with_plan: self.plan.plan,
+        };
         let mut plan = connection.control().move_stack(request.clone()).await?;
         let nodes = node::nodes(&connection).await?;
         let target = nodes.iter().find(|node| node.id.as_str() == plan.to);
         let target =
             target.ok_or_else(|| Error::Failed(format!("node {} was removed", self.to)))?;
+        if self.plan.plan {
+            self.check_paths(&connection, &nodes, target, &plan.paths).await?;
+            return self.plan.print(&plan.into_plan()?);
+        }
         output::warnings(&plan.warnings);
         self.check_paths(&connection, &nodes, target, &plan.paths).await?;
         let mut emptied = BTreeSet::new();
@@ -68,7 +81,7 @@ impl Move {
             if let Some(from) = plan.sources.iter().find(|from| !emptied.contains(*from)) {
                 let step = MoveStackRequest { from: from.clone(), ..request.clone() };
                 let id = connection.control().move_stack(step).await?.id;
-                ctl_local::volume::mv::finish(&connection, id, &mut BTreeSet::new()).await?;
+                ctl_local::volume::mv::finish(&connection, id).await?;
                 emptied.insert(from.clone());
                 deadline = tokio::time::Instant::now() + REPLACEMENT_WAIT_MAX;
             } else if tokio::time::Instant::now() < deadline {
@@ -152,7 +165,7 @@ impl Move {
                 Vec::from_iter(missing).join(", ")
             )));
         }
-        if copied.is_empty() || self.yes {
+        if copied.is_empty() || self.yes || self.plan.plan {
             return Ok(());
         }
         let effect = format!(

@@ -202,7 +202,7 @@ impl Init {
                 Ok(cluster) => response.worker_token = cluster.worker_token,
                 Err(error) => {
                     // Leaving undoes the init. No other node has joined: no token was printed.
-                    let leave = LeaveRequest { force: true };
+                    let leave = LeaveRequest { force: true, stop_anyway: true };
                     connection.daemon()?.leave(leave).await?;
                     return Err(error);
                 }

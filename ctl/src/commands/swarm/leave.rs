@@ -4,8 +4,9 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
+use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::object::described;
-use proto::daemon::{LeaveRequest, ListVolumesRequest};
+use proto::daemon::{LeaveRequest, ListVolumesRequest, PlanLeaveRequest};
 use proto::local::ListRequest;
 use types::volume_layout::is_data_path;
 
@@ -13,16 +14,31 @@ use types::volume_layout::is_data_path;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl leave
+  swarmctl leave --plan       Show which services would stay down
   swarmctl leave --force      Force a manager to leave")]
+// The plan hides no values.
+#[command(mut_arg("show_values", |flag| flag.hide(true)))]
 pub(crate) struct Leave {
-    /// Leave even if this node is a manager; the swarm can lose quorum
+    /// Leave even if this node is a manager, and ask no other one; the swarm can lose quorum
     #[arg(short, long)]
     force: bool,
+    /// Stop tasks although a service would stay down, or a set would lose a further member
+    #[arg(long)]
+    stop_anyway: bool,
+    #[command(flatten)]
+    plan: PlanFlags,
 }
 
 impl Leave {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        if self.plan.plan {
+            let planned = connection.daemon()?.plan_leave(PlanLeaveRequest {}).await?;
+            let mut plan = types::ChangePlan::try_from(planned.plan.unwrap_or_default())?;
+            // The managers plan it as a drain, but the node keeps its spec.
+            plan.objects.clear();
+            return self.plan.print(&plan);
+        }
         // The node forgets the owners when it leaves. A damaged node must be able to leave too.
         let volumes = match connection.volumes()?.list(ListVolumesRequest::default()).await {
             Ok(response) => response.volumes,
@@ -37,7 +53,8 @@ impl Leave {
         let warnings = Box::pin(other_data(&connection)).await.unwrap_or_else(|error| {
             vec![format!("cannot check whether tasks have data outside of named volumes: {error}")]
         });
-        let left = connection.daemon()?.leave(LeaveRequest { force: self.force }).await?;
+        let request = LeaveRequest { force: self.force, stop_anyway: self.stop_anyway };
+        let left = connection.daemon()?.leave(request).await?;
         output::line("Node left the swarm.")?;
         if !left.disconnected_containers.is_empty() {
             output::note(format_args!(

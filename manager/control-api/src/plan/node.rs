@@ -1,54 +1,101 @@
 //! Plans the update of a node, and names the services that would stay down.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use scheduler::Stops;
-use store::{Action, ProposeError, State};
+use scheduler::{MoveRequest, Stops};
+use store::{Action, State};
 use types::container_spec::MountKind;
 use types::node::{Availability, NodeState};
-use types::{ChangePlan, Node, NodeId, Service, ServiceId, System, TaskState};
+use types::volume_move::VolumeMove;
+use types::{ChangePlan, Node, NodeId, Service, ServiceId, Task, TaskState};
 
+use super::moves::{complete, refused};
 use super::simulation::Simulation;
 use super::{active_tasks, object_plans, plan_with_tasks, stopped_tasks};
-use crate::{ControlApi, Error};
+use crate::{ControlApi, DrainedVolumes, Error};
 
 impl ControlApi {
     /// Returns what the leader would do after this change of a node in `state`.
-    pub(crate) async fn plan_node(
+    pub(crate) fn plan_node(
         &self,
-        state: Arc<State>,
+        state: &State,
         node: Node,
+        volumes: DrainedVolumes,
     ) -> Result<ChangePlan, Error> {
-        let risks = self.risks_of_node_update(&state, &node)?;
-        let system = self.system.clone();
-        let plan = background::blocking(move || simulate_node(&state, node, &system)).await?;
+        let mut ids = self.system.random();
+        let mut simulation = Simulation::new(state, self.system.now(), &mut ids);
+        if node.spec.availability == Availability::Drain {
+            simulation.end_migrations();
+        }
+        pause_draining_nodes(&mut simulation, node.id)?;
+        let moves = match volumes {
+            DrainedVolumes::Move => self.move_all(&mut simulation, node.id)?,
+            DrainedVolumes::Stay => vec![],
+        };
+        let emptied = simulation.state().node(node.id).ok_or(Error::NotReady)?;
+        let changed = Node { spec: node.spec, ..Node::clone(emptied) };
+        let risks = self.risks_of_node_update(simulation.state(), &changed)?;
+        let mut plan = simulate_change(state, simulation, changed, &moves, self.system.now())?;
+        let left = moves.iter().flat_map(|moving| self.risks_of_moving(state, moving));
+        plan.warnings.extend(left.map(|risk| risk.to_string()));
         Ok(ChangePlan { risks, ..plan })
+    }
+
+    /// Moves all volumes away that services need, as a drain would, and returns these moves.
+    fn move_all(
+        &self,
+        simulation: &mut Simulation<'_>,
+        id: NodeId,
+    ) -> Result<Vec<VolumeMove>, Error> {
+        let state = simulation.state();
+        let node = state.node(id).ok_or(Error::NotReady)?;
+        let mut moves: Vec<VolumeMove> = vec![];
+        for volume in &scheduler::movable_volumes(state, node) {
+            if moves.iter().any(|moving| moving.volumes.contains(volume)) {
+                continue;
+            }
+            let request = MoveRequest { volume, from: Some(id), to: None };
+            let now = self.system.now();
+            let moving = scheduler::plan_move(simulation.state(), request, self.new_move_id(), now)
+                .map_err(Error::Precondition)?;
+            complete(simulation, (moving.clone(), None))?;
+            moves.push(moving);
+        }
+        Ok(moves)
     }
 }
 
-/// The plan for the change of a node, without its risks.
-pub(crate) fn simulate_node(
+/// Keeps replacements from the other nodes that are about to be drained for longer than a reboot.
+fn pause_draining_nodes(simulation: &mut Simulation<'_>, own: NodeId) -> Result<(), Error> {
+    let state = simulation.state().clone();
+    for other in state.nodes().filter(|other| other.id != own && other.is_about_to_drain()) {
+        let reboots = other.drain.as_ref().is_some_and(|drain| drain.boot_id.is_some());
+        if !reboots && other.spec.availability == Availability::Active {
+            let mut paused = Node::clone(other);
+            paused.spec.availability = Availability::Pause;
+            simulation.apply(vec![Action::Update(paused.into())]).map_err(refused)?;
+        }
+    }
+    Ok(())
+}
+
+/// The plan for the change of a node after `moves`, without its risks.
+fn simulate_change(
     state: &State,
+    mut simulation: Simulation<'_>,
     node: Node,
-    system: &System,
+    moves: &[VolumeMove],
+    now: types::Timestamp,
 ) -> Result<ChangePlan, Error> {
     let id = node.id;
-    let mut ids = system.random();
-    let mut simulation = Simulation::new(state, system.now(), &mut ids);
     // A global service may start a task on the node even if it has none there now.
     for service in state.services().filter(|service| service.spec.mode.is_global()) {
         simulation.include(service);
     }
     let proxy_warning = last_proxy_warning(state, &node);
-    if node.spec.availability == Availability::Drain {
-        simulation.end_migrations();
-    }
     // Constraints see the role, which follows the spec a moment later.
     let actions = [Action::Update(Node { role: node.spec.role, ..node }.into())];
-    let changed = simulation
-        .begin(&actions)
-        .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
+    let changed = simulation.begin(&actions).map_err(refused)?;
     let objects = object_plans(state, &changed, &actions);
     let after = simulation.run();
     let tasks = state.tasks_on_node(id).chain(after.tasks_on_node(id));
@@ -56,10 +103,10 @@ pub(crate) fn simulate_node(
     let services: BTreeMap<ServiceId, _> =
         node_services.map(|service| (service.id, service)).collect();
     let mut plan = plan_with_tasks(state, &after, &services.keys().copied().collect(), objects);
-    let moving = crate::stops::moving_tasks(state, None);
-    let stops = Stops::new(state, system.now()).after(&moving);
+    let moving = scheduler::moving_tasks(state, None);
+    let stops = Stops::new(state, now).after(&moving);
     let mut objections = BTreeSet::new();
-    let mut all_stopped = vec![];
+    let mut all_stopped: Vec<&Task> = vec![];
     for service in services.values() {
         let mut outages = outages(state, &after, service, id);
         let mut stopped = stopped_tasks(state, &after, service.id);
@@ -71,6 +118,11 @@ pub(crate) fn simulate_node(
         objections.extend(stopped.iter().flat_map(|task| stops.objections(task, no_node.clone())));
         plan.warnings.extend(outages);
         all_stopped.extend(stopped);
+    }
+    // The tasks of each move stop by themselves, and the remaining ones together.
+    for tasks in moves.iter().map(|moving| scheduler::tasks_to_stop(state, moving)) {
+        objections.extend(stops.lost_majorities(&tasks));
+        all_stopped.retain(|stopped| tasks.iter().all(|task| task.id != stopped.id));
     }
     objections.extend(stops.lost_majorities(&all_stopped));
     plan.objections = objections.into_iter().collect();

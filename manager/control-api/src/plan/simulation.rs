@@ -99,8 +99,18 @@ impl<'a> Simulation<'a> {
         }
     }
 
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
     /// Runs until nothing changes, and returns the last state.
     pub(super) fn run(mut self) -> State {
+        self.settle();
+        self.state
+    }
+
+    /// Runs until nothing changes.
+    pub(super) fn settle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut is_settled = true;
             let mut wake_at = None::<Timestamp>;
@@ -134,7 +144,6 @@ impl<'a> Simulation<'a> {
                 Some(_) | None => break,
             }
         }
-        self.state
     }
 
     /// Advances the waiting trials of the user's services by one step. Returns whether any did.
@@ -153,7 +162,7 @@ impl<'a> Simulation<'a> {
         Transaction { now: self.now, actions }
     }
 
-    fn apply(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
+    pub(super) fn apply(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
         let transaction = self.transaction(actions);
         let changes = self.state.apply(next_version(&self.state), &transaction)?;
         for change in &changes {

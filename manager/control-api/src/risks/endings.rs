@@ -64,13 +64,18 @@ impl ControlApi {
     pub fn risks_of_move(&self, id: u64) -> Vec<Risk> {
         let state = self.state();
         let mut open = state.volume_moves().iter().filter(|moving| !moving.phase.is_decided());
-        let Some(moving) = open.find(|moving| moving.id == id) else { return vec![] };
-        let model = volumes::Volumes::new(&state);
+        let moving = open.find(|moving| moving.id == id);
+        moving.map_or(vec![], |moving| self.risks_of_moving(&state, moving))
+    }
+
+    /// Like [`Self::risks_of_move`], for a move that may not be stored.
+    pub(crate) fn risks_of_moving(&self, state: &State, moving: &VolumeMove) -> Vec<Risk> {
+        let model = volumes::Volumes::new(state);
         let users = moving.volumes.iter().flat_map(|name| model.needs(name, moving.from));
         let services: BTreeSet<_> = users.map(|(service, _)| service.id).collect();
         let source = state.node(moving.from).filter(|_| moving.from != moving.to);
         let ending = source.map_or(Ending::Plain, |node| Ending::Departure(node));
-        let mut risks = self.risks_of_ending(&state, &services, ending);
+        let mut risks = self.risks_of_ending(state, &services, ending);
         risks.retain(|risk| !is_restored(risk, moving));
         // Without a restored path, no service follows that its paths or devices tie to the source.
         if moving.restore.as_ref().is_some_and(|restore| restore.paths.is_empty()) {
@@ -80,7 +85,7 @@ impl ControlApi {
                 };
                 let name = &service.spec.name;
                 risks.retain(|risk| risk.kind != RiskKind::LeftData || risk.service != *name);
-                risks.push(stays_behind(&state, service, path, moving));
+                risks.push(stays_behind(state, service, path, moving));
             }
         }
         risks

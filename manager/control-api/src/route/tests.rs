@@ -186,7 +186,8 @@ async fn preview_of_a_node_update_warns_of_the_loss_of_the_last_proxy() {
         let node = api.get_node(name).unwrap().node;
         let mut spec = node.spec.clone();
         spec.labels.insert("inner".into(), "true".into());
-        let plan = api.plan_node_update(name, spec.clone()).await.unwrap();
+        let plan =
+            api.plan_node_update(name, spec.clone(), crate::DrainedVolumes::Stay).await.unwrap();
         let warnings = plan.warnings.concat();
         assert_eq!(warnings.contains("a.test"), is_last, "{warnings}");
         api.update_node(node.id, node.meta.version, spec).await.unwrap();

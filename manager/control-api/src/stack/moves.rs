@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use scheduler::StackMove;
-use store::{Action, State};
-use types::NodeId;
+use store::{Action, State, without_delaying_raft};
 use types::stack::home::NodePath;
+use types::{ChangePlan, NodeId};
 use volumes::hostname;
 
 use super::home::separations;
+use crate::plan::moves::simulate_moves;
 use crate::{ControlApi, Error, key};
 
 /// The parts of a stack that have yet to reach the target.
@@ -52,6 +53,29 @@ impl ControlApi {
         let separated = separations(&state, &neighbors, |own| is_member(own.id).then_some(to));
         let warnings = excluded.chain(sets).chain(separated).collect();
         Ok(StackMovePlan { to, sources, paths: planned.paths(), warnings })
+    }
+
+    /// Returns what the moves of a plan would do.
+    ///
+    /// # Errors
+    /// Fails like [`Self::plan_stack_move`].
+    pub fn effects_of_stack_move(
+        &self,
+        name: &str,
+        plan: &StackMovePlan,
+    ) -> Result<ChangePlan, Error> {
+        let state = self.state();
+        let mut sources = plan.sources.iter();
+        let mut next = |present: &State| {
+            let Some(from) = sources.next() else { return Ok(None) };
+            let stack = stack_move(present, name, plan.to)?;
+            let planned = stack.plan(*from, self.new_move_id(), self.system.now());
+            let (moving, record) = planned.map_err(|problem| refusal(name, &problem))?;
+            Ok(Some((moving, Some(record))))
+        };
+        let simulate = || simulate_moves(&state, &self.system, &mut next);
+        let effects = without_delaying_raft(state.tasks_count(), simulate)?;
+        Ok(ChangePlan { warnings: plan.warnings.clone(), ..effects })
     }
 
     /// Starts to move what a stack has on one node. Returns the ID of the move.

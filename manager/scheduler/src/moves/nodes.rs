@@ -18,6 +18,12 @@ pub(super) fn cancel(moving: &mut VolumeMove, mut error: String) {
     moving.error = error;
 }
 
+/// Whether a move has switched or is canceled, and all connected nodes have confirmed that.
+#[must_use]
+pub fn has_ended(state: &State, moving: &VolumeMove) -> bool {
+    moving.phase.is_decided() && moving.pending.iter().all(|id| connected_node(state, *id).is_err())
+}
+
 /// A node that may still take part in a move.
 pub(super) fn connected_node(state: &State, id: NodeId) -> Result<&Node, String> {
     let name = hostname(state, id);

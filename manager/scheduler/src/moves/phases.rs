@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use types::drain::Drain;
 use types::image_copies::Holders;
 use types::node::NodeState;
 use types::volume_move::{MovePhase, MoveStep, VolumeMove};
@@ -17,6 +18,7 @@ use super::nodes::{cancel, connected_node, step_of, tasks_with_volumes, working_
 use super::stacks::StackMove;
 use super::start::{Bundle, MoveRequest};
 use super::{migrations, paths, restores, returns};
+use crate::drains::{REVIEW_PERIOD, drain_of_move, move_awaits_members};
 use crate::stops::awaits_migration;
 
 /// Time for which clients can read the result of a move.
@@ -93,6 +95,9 @@ impl Planner for VolumeMover {
             let due_at = moving.changed_at.unless_ahead(now).plus(wait);
             if moving.phase == MovePhase::Copying && now < due_at {
                 plan.wake_at_latest(due_at);
+            }
+            if moving.phase == MovePhase::Copying && drain_of_move(state, moving).is_some() {
+                plan.wake_at_latest(now.plus(REVIEW_PERIOD));
             }
             let mut next = advance(state, moving, now);
             has_changed |= next.is_some();
@@ -238,6 +243,16 @@ pub fn cancel_move(
     }
 }
 
+/// Cancels the move of a canceled drain. One whose tasks have stopped ends sooner if it continues.
+pub fn cancel_moves_of_drain(cluster: &mut Cluster, drain: &Drain, now: Timestamp) {
+    for moving in &mut cluster.volume_moves {
+        if moving.phase == MovePhase::Copying && drain.moves.contains(&moving.id) {
+            cancel(moving, "its drain was canceled".to_owned());
+            moving.changed_at = now;
+        }
+    }
+}
+
 /// Stops the tasks when the target has caught up and has their images. An error cancels the move.
 fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<(), String> {
     let source = connected_node(state, moving.from)?;
@@ -260,7 +275,10 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
     }
     let tasks = tasks_of_bundle(state, source, &bundle);
     // The copy follows the changes for as long as a migration makes them.
-    if !tasks.iter().filter_map(|id| state.task(*id)).any(|task| awaits_migration(state, task)) {
+    let mut stopping = tasks.iter().filter_map(|id| state.task(*id));
+    if !stopping.any(|task| awaits_migration(state, task))
+        && !move_awaits_members(state, moving, now)
+    {
         moving.phase = MovePhase::Stopping;
         moving.tasks = tasks;
     }
@@ -276,6 +294,13 @@ pub fn tasks_to_stop<'s>(state: &'s State, moving: &VolumeMove) -> Vec<&'s Task>
     let Ok(bundle) = unchanged_bundle(state, source, moving) else { return vec![] };
     let tasks = tasks_of_bundle(state, source, &bundle).into_iter();
     tasks.filter_map(|id| Some(&**state.task(id)?)).collect()
+}
+
+/// The tasks that the moves are about to stop, except for the move with the ID `own`.
+#[must_use]
+pub fn moving_tasks(state: &State, own: Option<u64>) -> BTreeSet<TaskId> {
+    let others = state.volume_moves().iter().filter(|moving| Some(moving.id) != own);
+    others.flat_map(|moving| tasks_to_stop(state, moving)).map(|task| task.id).collect()
 }
 
 fn tasks_of_bundle(state: &State, source: &Node, bundle: &Bundle<'_>) -> BTreeSet<TaskId> {

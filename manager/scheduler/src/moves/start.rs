@@ -183,7 +183,8 @@ pub(super) fn best_target(
     let model = Volumes::new(state);
     let near = bundle.nodes_of_stack(&model);
     let services = Vec::from_iter(bundle.users.iter().map(|user| user.service));
-    let members = Occupancy::around(state, &model, &services, |_| vec![]).unwrap_or_default();
+    let arriving = |member| arrivals(state, &model, member);
+    let members = Occupancy::around(state, &model, &services, arriving).unwrap_or_default();
     let mut suitable = vec![];
     let mut reasons = vec![];
     for node in state.nodes().filter(|node| Some(node.id) != bundle.source && is_requested(node.id))
@@ -192,6 +193,9 @@ pub(super) fn best_target(
         let checked = match names.find(|name| model.open_moves_of(name, node.id).next().is_some()) {
             Some(name) => {
                 Err(format!("node {} has not finished a move of volume {name}", node.hostname()))
+            }
+            None if requested.is_none() && bundle.source.is_some() && node.is_about_to_drain() => {
+                Err(format!("node {} is about to be drained", node.hostname()))
             }
             None => bundle.check_target(state, node),
         };
@@ -210,6 +214,23 @@ pub(super) fn best_target(
         None if reasons.is_empty() => Err("the swarm has no other node".to_owned()),
         None => Err(reasons.join("; ")),
     }
+}
+
+/// The targets of the moves that bring a task of a service to a node on which it does not run yet.
+fn arrivals(state: &State, model: &Volumes<'_>, service: ServiceId) -> Vec<NodeId> {
+    let is_on_its_way = |moving: &&VolumeMove| {
+        let mut tasks = state.tasks_of_service(service).filter(|task| task.is_runnable());
+        let mut users = moving.volumes.iter().flat_map(|name| {
+            [moving.from, moving.to].into_iter().flat_map(|node| model.needs(name, node))
+        });
+        let is_open = match moving.phase {
+            MovePhase::Copying | MovePhase::Stopping => true,
+            MovePhase::Switched => tasks.any(|task| task.node_id.is_none()),
+            MovePhase::Canceled => false,
+        };
+        is_open && users.any(|(user, _)| user.id == service)
+    };
+    state.volume_moves().iter().filter(is_on_its_way).map(|moving| moving.to).collect()
 }
 
 pub(super) fn check_can_move_volumes(node: &Node) -> Result<(), String> {

@@ -168,6 +168,7 @@ impl<'s> Movable<'s> {
                 let rank = ranking.rank(node, from);
                 if rank < best_rank
                     && is_target(node)
+                    && !node.is_about_to_drain()
                     && requirements.check(PlannedNode::new(node, loads)).is_ok()
                 {
                     best_rank = rank;

@@ -52,6 +52,29 @@ pub(super) fn check_stops(history: &History) -> Problems {
     problems
 }
 
+/// Work only stops a member of the set while the two others run, as far as the managers can know.
+pub(super) fn check_members(history: &History) -> Problems {
+    let planned_stop = |member: &Container| {
+        member.terminated.filter(|at| {
+            !history.faults.iter().any(|fault| is_stopped_by_fault(history, member, *at, fault))
+                && !may_have_been_down(history, member, *at)
+        })
+    };
+    let mut problems = Vec::new();
+    for member in outages::with_role(history, Role::Member) {
+        let Some(at) = planned_stop(member) else { continue };
+        let counts = |other: &&Container| {
+            let end = planned_stop(other)
+                .unwrap_or_else(|| latest_stop(history, outages::lifetime(history, other).end));
+            other.name != member.name && other.start <= at && at < end
+        };
+        if outages::with_role(history, Role::Member).filter(counts).count() < 2 {
+            problems.push((at, format!("{member} was stopped while another member was down")));
+        }
+    }
+    problems
+}
+
 /// The latest stop that an event explains: all nodes learn of it, then the task's traffic ends.
 fn latest_stop(history: &History, event: Time) -> Time {
     outages::known_to_all_at(history, event) + WITHDRAWAL.time

@@ -131,7 +131,12 @@ fn containers(history: &History, node: usize) -> Vec<Bar> {
         color: match container.role {
             Role::Web => GREEN,
             Role::Database => BLUE,
-            Role::Candidate | Role::Reader | Role::Worker | Role::Job | Role::Local => GRAY,
+            Role::Candidate
+            | Role::Member
+            | Role::Reader
+            | Role::Worker
+            | Role::Job
+            | Role::Local => GRAY,
         },
         label: format!("{:?}", container.role),
         details: container.to_string(),

@@ -162,7 +162,7 @@ fn check_dns(cluster: &Cluster, tasks: &[Task<'_>]) -> Result<()> {
     }
     for process in cluster.witness.running() {
         let container = process.container;
-        if container.role == Role::Local {
+        if matches!(container.role, Role::Local | Role::Member) {
             continue;
         }
         let description = container.to_string();

@@ -224,7 +224,11 @@ impl<'a> Operator<'a> {
                     WorkKind::Advertise => node.is_manager && node.raft == Membership::Reachable,
                     WorkKind::Remove => is_worker && absent.is_empty(),
                     WorkKind::MoveVolume => node.is_active && Some(node.index) != database_node,
-                    WorkKind::RebootNode => node.is_ready && Some(node.index) != database_node,
+                    WorkKind::RebootNode => {
+                        node.is_ready
+                            && Some(node.index) != database_node
+                            && !super::members::has_majority(cluster, node.index)
+                    }
                     WorkKind::Deploy | WorkKind::Prune | WorkKind::UpgradeNode => node.is_ready,
                     _ => true,
                 }

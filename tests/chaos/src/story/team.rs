@@ -246,7 +246,7 @@ impl<'a> Team<'a> {
     }
 
     fn change(&mut self, verb: Verb, command: &str) -> Result<()> {
-        let preview = format!("{} --plan", command.replace(" --wait ", " "));
+        let preview = format!("{command} --plan");
         let plan = (verb != Verb::Twice).then(|| self.succeed(&preview));
         let plan = plan.transpose()?;
         let before = self.running_tasks()?;

@@ -88,7 +88,10 @@ fn no_planned_stop_costs_the_majority() {
         manager.run(&format!("{list} shop_{member}")).trim().to_owned()
     };
     let [first, second, third] = MEMBERS.map(node_of);
-    manager.run(&format!("node update --availability drain --move-volumes --wait {first}"));
+    let empty = format!("node update --availability drain --move-volumes --wait {first}");
+    let plan = manager.run(&format!("{empty} --plan"));
+    assert!(plan.contains("1 start, 1 stop, 0 wait") && !plan.contains("warning"), "{plan}");
+    manager.run(&empty);
     assert_eq!(manager.run("service ls --format {{.Replicas}}"), "1/1\n1/1\n1/1\n");
     let (crowded, other) = if node_of("db1") == second { (second, "db3") } else { (third, "db2") };
     let drain = "node update --availability drain";
@@ -100,6 +103,25 @@ fn no_planned_stop_costs_the_majority() {
     let volumes = manager.run(&format!("volume ls --quiet --node {}", node_of(other)));
     let volume = volumes.lines().find(|name| name.contains(other)).unwrap();
     let move_volume = format!("volume move {volume} --to {first}");
+    let plan = manager.run(&format!("{move_volume} --plan"));
+    assert!(plan.contains("1 start, 1 stop, 0 wait") && plan.contains("db1.1 is down"), "{plan}");
     manager.refuses(&move_volume, "shop_db1.1 is down");
     manager.run(&format!("{move_volume} --stop-anyway"));
+}
+
+#[test]
+fn node_only_leaves_if_its_tasks_may_stop() {
+    let Some(lab) = harness::swarm(1, 2) else { return };
+    let [manager, worker, other] = [0, 1, 2].map(|index| lab.node(index));
+    deploy(&lab);
+    let plan = worker.run("leave --plan");
+    assert!(plan.contains("will stay down") && plan.contains("1 stop, 1 wait"), "{plan}");
+    worker.refuses("leave", "will stay down");
+    assert!(manager.run("node promote --plan n2").contains("worker → manager"));
+    assert_eq!(manager.run("service ls --format {{.Replicas}}"), "1/1\n1/1\n1/1\n");
+
+    manager.stop_daemon(Signal::TERM).unwrap();
+    worker.refuses("leave", "no manager can tell");
+    worker.run("leave --force");
+    other.run("leave --stop-anyway");
 }

@@ -24,7 +24,7 @@ use super::stack::{self, ComposeFile, STACK, STRANGER, is_mounted, volume_of};
 use crate::convergence::cluster::Manager;
 use crate::convergence::search::{Verdict, ensure};
 
-/// The last node restores the managers, and is never removed.
+/// The usual number of nodes. The node with this number restores the managers, and is never removed.
 const NODES: u128 = 4;
 /// The time between two renewals of a lease. While no volume moves, nodes do nothing more often.
 const IDLE_SECS: u64 = 10;
@@ -40,24 +40,29 @@ pub(super) struct Operator {
     /// The backup of the managers, with the named risks and the last row of that time.
     saved: Option<(Arc<State>, Vec<Risk>, Row)>,
     has_restored_managers: bool,
+    node_count: u128,
     pub(super) accepts_risks: bool,
     /// The risks that the question of the last return has named.
     pub(super) return_risks: Vec<Risk>,
 }
 
-fn nodes() -> impl Iterator<Item = NodeId> {
-    (1..=NODES).map(NodeId::from_number)
-}
-
 impl Operator {
     pub(super) fn start() -> Self {
-        let (manager, api) = Manager::start(NODES);
+        Self::with_nodes(NODES)
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (1..=self.node_count).map(NodeId::from_number)
+    }
+
+    pub(super) fn with_nodes(node_count: u128) -> Self {
+        let (manager, api) = Manager::start(node_count);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let destination = Repository { address: "/backups".to_owned(), ..Repository::default() };
         let setup = BackupSetup { destination, ..BackupSetup::default() };
         runtime.block_on(api.set_up_backups(&setup)).unwrap();
         let mut site = Site::default();
-        for node in nodes() {
+        for node in (1..=node_count).map(NodeId::from_number) {
             site.machines.insert(node, Machine::default());
             site.connect(&mut manager.world(), node);
         }
@@ -72,6 +77,7 @@ impl Operator {
             file,
             saved: None,
             has_restored_managers: false,
+            node_count,
             accepts_risks: false,
             return_risks: vec![],
         }
@@ -171,13 +177,13 @@ impl Operator {
                 machines.any(|machine| machine.is_connected && !machine.daemon.moves.is_empty());
             let step = if is_busy { 1 } else { remaining.min(IDLE_SECS) };
             remaining -= step;
-            nodes().try_for_each(|node| self.work(node))?;
+            self.nodes().try_for_each(|node| self.work(node))?;
             self.site.exchange_messages(&mut self.manager.world());
             self.stop_prepared_stack()?;
             self.advance(Duration::from_secs(step))?;
         }
         let world = self.manager.world();
-        let mut tasks = nodes().flat_map(|node| world.workers().live_tasks(node));
+        let mut tasks = self.nodes().flat_map(|node| world.workers().live_tasks(node));
         if tasks.all(|(task, _)| super::ledger::is_wanted(world.state(), task)) {
             self.site.ledger.expire_risks(world.state());
         }
@@ -302,7 +308,7 @@ impl Operator {
         Ok(self.call(self.api.update_service(update))?.risks)
     }
 
-    fn update(&self, edit: impl FnOnce(&mut ServiceSpec)) -> Result<Vec<Risk>, Error> {
+    pub(super) fn update(&self, edit: impl FnOnce(&mut ServiceSpec)) -> Result<Vec<Risk>, Error> {
         let mut spec = self.database()?.spec.clone();
         edit(&mut spec);
         self.update_to(UpdateTo::Spec(Box::new(spec)))
@@ -345,7 +351,7 @@ impl Operator {
     }
 
     fn bring_nodes_up(&mut self) -> Verdict {
-        for node in nodes() {
+        for node in self.nodes() {
             self.set_availability(node, Availability::Active);
             if !self.site.is_connected(node) {
                 self.site.connect(&mut self.manager.world(), node);
@@ -383,7 +389,7 @@ impl Operator {
     }
 
     fn abandon(&mut self, state: &State) {
-        for node in nodes() {
+        for node in self.nodes() {
             let names = match state.node(node) {
                 Some(stored) => stored.missing_volumes().to_vec(),
                 None => self.api.lost_volumes(node).into_iter().map(|lost| lost.name).collect(),
@@ -401,10 +407,10 @@ impl Operator {
     /// A new leader plans while the nodes connect one after the other.
     fn elect_leader(&mut self, last: NodeId) -> Verdict {
         let (mut present, absent): (Vec<_>, Vec<_>) =
-            nodes().partition(|node| self.site.is_connected(*node));
+            self.nodes().partition(|node| self.site.is_connected(*node));
         present.sort_by_key(|node| *node == last);
         self.manager.world().change_leader();
-        for node in nodes() {
+        for node in self.nodes() {
             let state = self.manager.publish();
             let is_down = state.node(node).is_some_and(|node| node.status.state == NodeState::Down);
             let inherited = if is_down { NodeState::Down } else { NodeState::Unknown };

@@ -25,6 +25,7 @@ fn node() -> Node {
         status: NodeStatus { addr: Some("10.1.2.3".parse().unwrap()), ..NodeStatus::default() },
         manager_status: None,
         network_index: 0,
+        drain: None,
         certificate: crate::node::NodeCertificate::default(),
     }
 }

@@ -61,7 +61,7 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
     let version = fixture.store.state().version();
     let plan = async |node, availability| {
         let spec = NodeSpec { availability, ..NodeSpec::default() };
-        fixture.api.plan_node_update(node, spec).await
+        fixture.api.plan_node_update(node, spec, crate::DrainedVolumes::Stay).await
     };
     let drain = plan("n2", Availability::Drain).await.unwrap();
     assert_eq!(
@@ -110,6 +110,42 @@ async fn stop_that_leaves_a_service_down_needs_the_override_or_a_reboot() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn stored_drain_and_departure_have_the_same_rule() {
+    use types::drain::{DrainPhase, STEP_TIMEOUT_DEFAULT};
+    use types::reboot::BootId;
+
+    use crate::{DrainOrder, DrainedVolumes, Stopping};
+
+    let fixture = cluster().await;
+    let order = |volumes, stopping, boot_id| DrainOrder {
+        volumes,
+        stopping,
+        boot_id: BootId::new(boot_id),
+        step_timeout: STEP_TIMEOUT_DEFAULT,
+    };
+    let drain = async |order| fixture.api.drain_node("n2", order).await;
+    let version = fixture.store.state().version();
+    for (refusal, expected) in [
+        (drain(order(DrainedVolumes::Stay, Stopping::IfSafe, "")).await, "db will stay down"),
+        (drain(order(DrainedVolumes::Move, Stopping::IfSafe, "a")).await, "moves no volumes"),
+        (fixture.api.permit_departure(NodeId::from_number(2)).await, "db will stay down"),
+    ] {
+        let text = refusal.unwrap_err().to_string();
+        assert!(text.contains(expected), "{text}");
+    }
+    fixture.api.permit_departure(NodeId::from_number(3)).await.unwrap();
+    assert_eq!(fixture.store.state().version(), version);
+
+    drain(order(DrainedVolumes::Stay, Stopping::Anyway, "")).await.unwrap();
+    let node = fixture.api.get_node("n2").unwrap().node;
+    assert_eq!(node.spec.availability, Availability::Drain);
+    assert_eq!(node.drain.as_ref().unwrap().phase, DrainPhase::Stopping);
+    drain(order(DrainedVolumes::Stay, Stopping::Anyway, "")).await.unwrap();
+    let active = fixture.api.update_node(node.id, node.meta.version, NodeSpec::default());
+    assert_eq!(active.await.unwrap().node.drain, None, "the repetition has written nothing");
 }
 
 #[tokio::test]

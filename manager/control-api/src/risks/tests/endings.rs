@@ -16,7 +16,9 @@ const BIND: &str = "LeftData /srv";
 async fn node_risks(fixture: &Fixture, node: &str, edit: impl Fn(&mut NodeSpec)) -> String {
     let mut spec = fixture.api.get_node(node).unwrap().node.spec.clone();
     edit(&mut spec);
-    summary(&fixture.api.plan_node_update(node, spec).await.unwrap().risks)
+    summary(
+        &fixture.api.plan_node_update(node, spec, crate::DrainedVolumes::Stay).await.unwrap().risks,
+    )
 }
 
 async fn swarm_with_constraint(words: &str, constraint: &str) -> Fixture {

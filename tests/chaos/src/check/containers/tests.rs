@@ -188,3 +188,21 @@ fn stopped_local_container_must_not_return() {
         assert_eq!(is_accepted, is_valid, "{outcome} {has_start_command} {runs_again}");
     }
 }
+
+#[test]
+fn work_stops_one_member_at_a_time() {
+    // The member on node 0 stops at 10 s, and its successor starts at 20 s.
+    for (second_stop, is_valid) in [(15, false), (25, true)] {
+        let is_accepted = accepts(check_members, |history| {
+            let first = history.containers.len();
+            for (node, at) in [(0, 0), (1, 0), (2, 0), (3, 20)] {
+                start_container(history, Role::Member, node, at);
+            }
+            for (index, at) in [(first, 10), (first + 1, second_stop)] {
+                history.containers[index].terminated = Some(secs(at));
+                stop_container(history, index, at);
+            }
+        });
+        assert_eq!(is_accepted, is_valid, "{second_stop}");
+    }
+}

@@ -1,5 +1,6 @@
 //! Fresh machines are added, upgraded, rebooted and removed by a client, through real SSH servers.
 
+mod drains;
 mod last_release;
 
 use std::path::Path;

@@ -42,7 +42,7 @@ async fn drain_keeps_a_migration_and_its_database_until_it_ends() {
     let fixture = with_second_migration_running().await;
     let node = fixture.api.get_node("n1").unwrap().node;
     let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
-    let plan = fixture.api.plan_node_update("n1", spec).await.unwrap();
+    let plan = fixture.api.plan_node_update("n1", spec, crate::DrainedVolumes::Stay).await.unwrap();
     let awaited = plan.objections.iter().filter(|found| found.kind == ObjectionKind::Migration);
     assert_eq!(Vec::from_iter(awaited.map(|found| &found.service)), ["shop_db", "shop_migrate"]);
 

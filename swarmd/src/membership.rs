@@ -400,7 +400,7 @@ impl Membership {
         let current = self.node.lock().await;
         let managers = current.as_ref().ok_or(Error::NotMember)?.managers().await?;
         drop(current);
-        managers.ask(DepartRequest { dry_run: true }).await
+        managers.send(DepartRequest { dry_run: true }).await
     }
 
     /// Whether a task runs here. An engine that cannot list its containers runs none.
@@ -420,7 +420,7 @@ impl Membership {
                 && self.runs_tasks().await
                 && node.manager().await.is_none()
             {
-                node.managers().await?.ask(DepartRequest { dry_run: false }).await?;
+                node.managers().await?.send(DepartRequest { dry_run: false }).await?;
             }
             let left = node.leave(force).await;
             if node.has_ended() {

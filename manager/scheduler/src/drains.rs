@@ -74,7 +74,7 @@ impl Planner for Drainer {
     }
 }
 
-/// What a drain does next.
+/// The next step of a drain.
 #[derive(Debug)]
 pub enum DrainStep {
     /// A transaction that includes the update of the node.

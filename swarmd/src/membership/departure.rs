@@ -16,7 +16,7 @@ use crate::Error;
 /// Time limit for each manager.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node needs to reach its managers.
+/// The means by which a node reaches its managers.
 pub(crate) struct Managers {
     pub(crate) tls: Tls,
     pub(crate) addrs: Vec<String>,
@@ -24,7 +24,7 @@ pub(crate) struct Managers {
 
 impl Managers {
     /// Returns the response of the first manager that can give one.
-    pub(crate) async fn ask(&self, request: DepartRequest) -> Result<DepartResponse, Error> {
+    pub(crate) async fn send(&self, request: DepartRequest) -> Result<DepartResponse, Error> {
         let mut problem = "the node knows none".to_owned();
         for addr in &self.addrs {
             let asking = async {

@@ -13,7 +13,7 @@ use types::{ChangePlan, Cluster, FEATURE_LEVEL, Node, NodeId, Timestamp, feature
 use crate::risks::consent;
 use crate::{ControlApi, Error, Invalid, Stopping, key, stops};
 
-/// What a drain does with the volumes that services need.
+/// The fate of the volumes that services need on a drained node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainedVolumes {
     Stay,
@@ -89,7 +89,7 @@ impl ControlApi {
                  `swarmctl node update --availability active {name}`"
             )));
         }
-        // previous release: its daemon ignores the order to reboot.
+        // The node must understand the order in its notice.
         if order.boot_id.is_some() && feature_level::of_node(node) < Some(FEATURE_LEVEL) {
             let problem = format!("node {name} has an earlier release: run `swarmctl upgrade`");
             return Err(Error::Precondition(problem));

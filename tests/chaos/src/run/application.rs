@@ -87,7 +87,7 @@ fn deploy_command(cluster: &Cluster) -> String {
 /// Whether a volume has data that must survive the run.
 pub(super) fn is_needed_volume(name: &str) -> bool {
     [VOLUME, "books_data", "diary_data", "wiki.dir.data", "wiki.files"].contains(&name)
-        || super::members::VOLUMES.contains(&name)
+        || ["votes-1", "votes-2", "votes-3"].contains(&name)
 }
 
 /// Whether a node has such a volume.

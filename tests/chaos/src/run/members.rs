@@ -7,8 +7,6 @@ use super::application::{FIRST_MANAGER, LOCAL_IMAGE, WAIT_FLAG, witness_dir};
 use super::cluster::Cluster;
 use crate::history::Role;
 
-pub(super) const VOLUMES: [&str; 3] = ["votes-1", "votes-2", "votes-3"];
-
 const STACK: &str = r#"services:
   member:
     image: $IMAGE

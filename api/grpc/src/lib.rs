@@ -212,6 +212,8 @@ control_service! {
         remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
         deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy, reads if dry_run;
         list_outdated_images(ListOutdatedImagesRequest) -> ListOutdatedImagesResponse = stack::list_outdated;
+        stop_stack(StopStackRequest) -> StopStackResponse = stack::stop;
+        start_stack(StartStackRequest) -> StartStackResponse = stack::start;
         rollback_stack(RollbackStackRequest) -> RollbackStackResponse = stack::roll_back, reads if dry_run;
         rollback_stack_data(RollbackStackDataRequest) -> RollbackStackDataResponse = stack::roll_back_data, reads if dry_run;
         remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove;

@@ -32,7 +32,11 @@ pub(crate) async fn deploy(
     let accepted_risks =
         request.accepted_risks.unwrap_or_default().risks.into_iter().map(Risk::try_from);
     let builds = request.builds.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
+    let update_defaults = request.update_defaults.into_iter().map(|(service, defaults)| {
+        defaults.try_into().map(|defaults| (service, defaults)).map_err(malformed)
+    });
     let deployment = DeployStack {
+        update_defaults: update_defaults.collect::<Result<_, _>>()?,
         builds: builds.map_err(malformed)?,
         commit: request.commit.map(TryInto::try_into).transpose().map_err(malformed)?,
         spec: object("spec", request.spec)?,
@@ -111,6 +115,22 @@ pub(crate) async fn rules(
         plans_saving: true,
         selects_node: true,
     })
+}
+
+pub(crate) async fn stop(
+    api: &ControlApi,
+    request: wire::StopStackRequest,
+) -> Result<wire::StopStackResponse, Error> {
+    let plan = api.stop_stack(&request.name, &request.services).await?;
+    Ok(wire::StopStackResponse { plan: Some((&plan).into()) })
+}
+
+pub(crate) async fn start(
+    api: &ControlApi,
+    request: wire::StartStackRequest,
+) -> Result<wire::StartStackResponse, Error> {
+    let plan = api.start_stack(&request.name, &request.services).await?;
+    Ok(wire::StartStackResponse { plan: Some((&plan).into()) })
 }
 
 pub(crate) async fn roll_back(

@@ -15,9 +15,8 @@ const ROLLBACK_SHOWN_FOR: Duration = Duration::from_hours(7 * 24);
 /// The service works, but not with the version that was deployed last.
 pub(crate) fn rolled_back(service: &Service, tasks: &[Task], now: Timestamp) -> Option<Finding> {
     let is_recent = now.since(service.deployment.as_ref()?.created_at) < ROLLBACK_SHOWN_FOR;
-    let is_turned_off = service.spec.mode.replicas() == Some(0);
     automatic_rollback(service, tasks)
-        .filter(|_| is_recent && !is_turned_off && !service.is_paused())
+        .filter(|_| is_recent && !service.is_meant_to_rest() && !service.is_paused())
 }
 
 pub(crate) fn automatic_rollback(service: &Service, tasks: &[Task]) -> Option<Finding> {

@@ -14,6 +14,7 @@ mod problems;
 mod requests;
 pub mod routes;
 pub mod services;
+mod sets;
 mod subject;
 pub mod tasks;
 mod volumes;

@@ -22,7 +22,8 @@ pub(crate) fn findings(
     views: &[ServiceView],
     now: Timestamp,
 ) -> Vec<NamedFinding> {
-    let found = views.iter().filter_map(|ServiceView { service, .. }| {
+    let started = views.iter().filter(|view| !view.service.is_turned_off);
+    let found = started.filter_map(|ServiceView { service, .. }| {
         let counts = |route: &&FailingRoute| route.service == service.id && route.relay().is_none();
         let own = || failing.iter().filter(counts);
         let worst = own().max_by_key(|route| route.failed)?;
@@ -126,8 +127,11 @@ fn suspect(
         view.service.id == service.id || (is_in_stack && view.job.is_none())
     });
     if let Some(view) = related.clone().find(|view| view.running_tasks == 0) {
-        let is_off = view.service.spec.mode.replicas() == Some(0);
-        let state = if is_off { "is scaled to 0" } else { "has no running task" };
+        let state = match view.service.spec.mode.replicas() {
+            _ if view.service.is_turned_off => "is stopped",
+            Some(0) => "is scaled to 0",
+            _ => "has no running task",
+        };
         return Some(format!("{} {state}", view.service.spec.name));
     }
     let deployments = related.filter_map(|ServiceView { service, .. }| {

@@ -53,7 +53,7 @@ pub(crate) fn findings(
     let absent_nodes: Vec<&Node> =
         nodes.iter().filter(|node| node.status.state != NodeState::Ready).collect();
     let mut findings = vec![];
-    for view in views {
+    for view in views.iter().filter(|view| !view.service.is_turned_off) {
         let service = &view.service;
         if let Some(finding) = stopped(service) {
             findings.push((Subject::of_service(service), finding));
@@ -93,7 +93,9 @@ pub(crate) fn findings(
 pub fn release(service: &Service, tasks: &[Task], views: &[ServiceView]) -> Option<Finding> {
     let deployment = service.present_deployment();
     let check = |state: &str| Check::Other(format!("deployment {} {state}", deployment.number));
-    if let Some(paused) = paused_update(service, tasks, views) {
+    if service.is_turned_off {
+        None
+    } else if let Some(paused) = paused_update(service, tasks, views) {
         let problem = paused.problem.trim_start_matches(UPDATE_PAUSED).to_owned();
         Some(Finding { check: check("is paused"), problem, ..paused })
     } else if service.open_trial().is_some_and(|trial| trial.state == TrialState::Waiting) {

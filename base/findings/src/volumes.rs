@@ -9,6 +9,7 @@ use types::node::NodeState;
 use types::volume_view::{Owner, SwarmVolumes, VolumeState, VolumeView};
 use types::{Node, NodeId, Service, ServiceId};
 
+use crate::sets::Sets;
 use crate::{NamedFinding, Subject};
 
 pub(crate) fn findings(
@@ -20,7 +21,8 @@ pub(crate) fn findings(
         services: services.iter().map(|view| (view.service.id, &view.service)).collect(),
         nodes: nodes.iter().map(|node| (node.id, node)).collect(),
     };
-    let mut found = vec![];
+    let sets = Sets::new(services);
+    let mut found = sets.crowded_nodes(&list.volumes, nodes);
     for copies in list.volumes.chunk_by(|left, right| left.name == right.name) {
         for volume in copies.iter().filter(|volume| !volume.is_shared) {
             let Some(node) = swarm.node_of(volume) else { continue };
@@ -29,7 +31,7 @@ pub(crate) fn findings(
                 VolumeState::Present if is_running(node) => {
                     swarm.rejoined(volume).or_else(|| swarm.unused_copy(volume, node, copies))
                 }
-                VolumeState::Present => swarm.unreachable(volume, node, copies),
+                VolumeState::Present => swarm.unreachable(volume, node, copies, &sets),
                 // The tasks that wait for these explain why.
                 VolumeState::New
                 | VolumeState::Moving
@@ -113,6 +115,7 @@ impl Swarm<'_> {
         volume: &VolumeView,
         node: &Node,
         copies: &[VolumeView],
+        sets: &Sets<'_>,
     ) -> Option<Finding> {
         if copies.iter().any(|copy| copy.former_node == Some(node.id)) {
             return None; // A backup would replace the newer data that the machine has kept.
@@ -126,6 +129,16 @@ impl Swarm<'_> {
         let state = node.status.state;
         let problem =
             format!("volume {name} of service {service} is on this node, which is {state}");
+        // A backup would give one member older data than its peers have.
+        if sets.has_majority(owner.service) {
+            let remedy = format!(
+                "start the node; if it is lost, switch it off, and run `swarmctl node rm {}` and \
+                 `{}`, so that the member copies the data from the others",
+                node.hostname(),
+                types::cluster::abandon_command(node.id, &[name])
+            );
+            return Some(Finding::error(Check::Volumes, problem, remedy));
+        }
         let command = self
             .restore_command(volume)
             .unwrap_or_else(|| format!("swarmctl volume import --node NODE --replace {name} FILE"));

@@ -9,6 +9,7 @@
 
 pub mod data;
 pub mod progress;
+pub mod release;
 mod returned;
 mod table;
 pub mod verdict;
@@ -147,6 +148,10 @@ pub struct Rollout {
     pub recovered_at: Timestamp,
     /// The last spec version whose update does not wait for the members of a set or for migrations.
     pub stops_anyway_until: u64,
+    /// Whether the files of its stack let it return after a failed [release].
+    pub returns_with_release: bool,
+    /// Whether its present version belongs to a [release] without a result, and may still return.
+    pub may_return: bool,
 }
 
 /// The position of a service in the sequence of its stack's deployment.

@@ -83,6 +83,9 @@ pub struct Service {
     /// Whether it runs no tasks, because the [data](crate::deployment::data) of its stack returns.
     #[serde(skip)]
     pub is_stopped: bool,
+    /// Whether it runs no tasks, because a user has stopped it. Only `stack start` ends that.
+    #[serde(skip)]
+    pub is_turned_off: bool,
 }
 
 impl Service {
@@ -103,6 +106,7 @@ impl Service {
             deployment: None,
             rollout: None,
             is_stopped: false,
+            is_turned_off: false,
             trial: None,
             scaling: None,
             rebalancing: Rebalancing::default(),
@@ -110,6 +114,12 @@ impl Service {
         // With autoscaling, this clamps the number of replicas. It has no earlier reason yet.
         service.keep_scale(service.spec.mode, None);
         service
+    }
+
+    /// Whether a user has [stopped](Self::is_turned_off) it, or has scaled it to 0.
+    #[must_use]
+    pub fn is_meant_to_rest(&self) -> bool {
+        self.is_turned_off || self.spec.mode.replicas() == Some(0)
     }
 
     /// Its trial, if that has no result yet.

@@ -86,6 +86,8 @@ properties! {
     /// A deployment expects crashes while the other services of the stack start. Many published
     /// files give their database no health check, so it runs while it still creates its files.
     expects_early_crashes: bool = false, true;
+    /// The services of a failed [release](crate::deployment::release) return together.
+    returns_together: bool = false, true;
     /// The progress of a deployment describes the application as a whole: it omits the steps of each
     /// service from a log, counts those that have completed, and says what runs after a failure.
     summarizes_progress: bool = false, true;

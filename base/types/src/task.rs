@@ -135,6 +135,12 @@ impl Task {
         }
     }
 
+    /// Whether it has a new version that must fail early, so that the working one can return.
+    #[must_use]
+    pub fn is_on_probation(&self) -> bool {
+        self.start_period_min < self.spec.rules().start_period_min()
+    }
+
     /// Whether it stands for a local container (`docker run`), which has no service. `service_id`
     /// is then `ServiceId::MIN`, and `service_name` is the name of the container.
     pub fn is_local(&self) -> bool {
@@ -235,6 +241,13 @@ pub struct ContainerStatus {
     /// If an early health check has made the task run, the time from then to the first regular one.
     #[serde(skip)]
     pub regular_check_after: Duration,
+    /// The time from its start to its first successful health check. Zero if that is unknown.
+    #[serde(skip)]
+    pub healthy_after: Duration,
+    /// Whether it has ended, and its node has found no change in its writable mounts since its start.
+    /// Nodes only look after the end of a task that is [on probation](Task::is_on_probation).
+    #[serde(skip)]
+    pub has_kept_data: bool,
     /// Whether it has failed its health check too often, and was not stopped for that.
     #[serde(skip)]
     pub is_unhealthy: bool,

@@ -1,6 +1,7 @@
 //! The section `deploy`: number of tasks, updates, restarts and placement. It applies to a service
 //! in a swarm, and in part to a local container.
 
+use types::deployment::release::UpdateDefaults;
 use types::network::EndpointMode;
 use types::platform::same_architecture;
 use types::preference::Preference;
@@ -75,10 +76,25 @@ pub(crate) fn read_into(
     }
     if is_compose_stack && is_single(spec) && !has_update_settings {
         // A program often fails once while its database restarts, and a pause would protect no
-        // other task.
+        // other task. If it keeps failing, its release returns.
         spec.update_config.failure_action = FailureAction::Continue;
     }
     local_restart.or(restart).unwrap_or_default()
+}
+
+/// The settings of updates that a service of a stack with Compose's rules does not have itself.
+pub(crate) fn update_defaults(item: &Item, spec: &ServiceSpec) -> UpdateDefaults {
+    let has = |section: &str, key: &str| {
+        let section = item.node.get("deploy").and_then(|deploy| deploy.get(section));
+        section.and_then(|section| section.get(key)).and_then(|value| value.text()).is_some()
+    };
+    let rolls_back = spec.update_config.failure_action == FailureAction::Rollback;
+    let selects_order = !has("update_config", "order");
+    UpdateDefaults {
+        returns: rolls_back || !has("update_config", "failure_action"),
+        selects_order,
+        selects_rollback_order: selects_order && !has("rollback_config", "order"),
+    }
 }
 
 fn is_single(spec: &ServiceSpec) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use types::container_spec::MountKind;
 use types::dependency::{Dependency, DependencyCondition};
+use types::deployment::release::UpdateDefaults;
 use types::service::ServiceMode;
 use types::{ServiceSpec, TaskSpec};
 
@@ -34,6 +35,8 @@ pub struct Service {
     pub watch: Vec<WatchRule>,
     /// Only local containers have hooks.
     pub hooks: Hooks,
+    /// Only a stack with Compose's rules leaves any to the managers.
+    pub update_defaults: UpdateDefaults,
     /// Its spec as a service of a swarm, still without networks, secrets and configs.
     pub(crate) spec: ServiceSpec,
     /// The settings that only apply to local containers, which run without a swarm.
@@ -150,11 +153,13 @@ pub(crate) fn read(name: &str, item: &Item) -> Option<Service> {
         configs: attachments::read_content_uses(&mut fields, "configs"),
         links: if is_stack { references::read_links(&mut fields) } else { vec![] },
         mounts_of: vec![],
+        update_defaults: UpdateDefaults::default(),
         spec,
         local,
     };
     if item.context.is_compose_stack() {
         service_rules::adapt(&mut fields, &mut service);
+        service.update_defaults = deploy::update_defaults(item, &service.spec);
     }
     if !is_stack && let Err(problem) = service.check_scale(service.scale()) {
         fields.item.error(problem);

@@ -267,6 +267,8 @@ fn change(event: &Event, name: &str) -> String {
         _ if !get("restores").is_empty() => format!("rolled back {object}{values}"),
         ("RollbackStack", "update") => format!("rolled back {object}"),
         ("DeployStack", _) if kind == "stack" => format!("deployed {object}"),
+        ("StopStack", _) => format!("stopped {object}"),
+        ("StartStack", _) => format!("started {object}"),
         ("Promote", _) => format!("promoted {object}"),
         ("Rebalance", _) => format!("rebalanced {object}"),
         ("RunJob", _) => format!("ran job {name}"),

@@ -178,6 +178,11 @@ fn stacks(swarm: &Snapshot) -> String {
             let urls = routes.iter().map(|route| super::route::marked(swarm.url(route), route));
             urls.chain(view.ports()).collect::<Vec<_>>()
         });
+        let tasks = match views.iter().filter(|view| view.service.is_turned_off).count() {
+            0 => format!("{running}/{desired}"),
+            stopped if stopped == views.len() => report::services::STOPPED.to_owned(),
+            stopped => format!("{running}/{desired}, {} stopped", count(stopped, "service")),
+        };
         let kind = if is_service {
             "service".to_owned()
         } else {
@@ -186,10 +191,7 @@ fn stacks(swarm: &Snapshot) -> String {
         [
             name.to_owned(),
             kind,
-            report::services::with_restarts(
-                format!("{running}/{desired}"),
-                views.iter().map(|view| view.crashes).sum(),
-            ),
+            report::services::with_restarts(tasks, views.iter().map(|view| view.crashes).sum()),
             addresses.collect::<Vec<_>>().join(", "),
         ]
     });

@@ -34,6 +34,7 @@ mod saving;
 mod services;
 mod stored;
 mod survey;
+mod switch;
 mod transfer;
 
 pub(crate) use application::{DeployApplication, RollBackApplication};
@@ -69,6 +70,8 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Rollback(rollback::Rollback),
     Services(services::Services),
+    Start(switch::Start),
+    Stop(switch::Stop),
 }
 
 impl Command {
@@ -88,6 +91,8 @@ impl Command {
             Self::Rm(command) => command.run(host).await,
             Self::Rollback(command) => Box::pin(command.run(host)).await,
             Self::Services(command) => command.run(host).await,
+            Self::Start(command) => Box::pin(command.run(host)).await,
+            Self::Stop(command) => Box::pin(command.run(host)).await,
         }
     }
 }

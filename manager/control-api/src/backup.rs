@@ -362,11 +362,11 @@ fn effects(state: &State, moving: &VolumeMove) -> RestoreEffects {
     RestoreEffects { node, paths: restore.paths.clone(), other_services: names }
 }
 
-/// Whether `backup run` includes a slot: one that its service has, or had before a scale to 0, or
+/// Whether `backup run` includes a slot: one that its service has, or had before it was stopped, or
 /// has given up since its last backup.
 fn can_be_saved(state: &State, record: &BackupRecord) -> bool {
     let service = record.subject.service.and_then(|id| state.service(id));
-    match service.filter(|service| service.spec.mode.replicas() == Some(0)) {
+    match service.filter(|service| service.is_meant_to_rest()) {
         // Its last task may still be ending.
         Some(service) => {
             state.tasks_in_slot(service.id, record.subject.slot).next().is_some()

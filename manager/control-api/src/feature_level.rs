@@ -12,7 +12,9 @@ use crate::{ControlApi, Error};
 
 /// Whether an object uses a feature that the previous release lacks.
 fn is_new(object: &Object) -> bool {
-    let Object::Cluster(cluster) = object else { return false };
+    let Object::Cluster(cluster) = object else {
+        return object.as_service().is_some_and(|service| service.is_turned_off);
+    };
     cluster.feature_level > PREVIOUS_LEVEL
         || cluster.backups.as_ref().is_some_and(|backups| backups.saves_all)
         || cluster.volume_moves.iter().any(|moving| moving.return_order().is_some())

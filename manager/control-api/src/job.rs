@@ -40,6 +40,11 @@ impl ControlApi {
             }
             if let Some(stack) = service.spec.labels.get(types::stack::STACK_LABEL) {
                 self.check_open_stack(&self.store.state(), stack)?;
+                if service.is_turned_off {
+                    return Err(Error::Precondition(format!(
+                        "job {name} is stopped: run `swarmctl stack start {stack} {name}` first"
+                    )));
+                }
             }
             if service.is_migration() {
                 let actions = crate::migration::repeat(&state, service, self.system.now());

@@ -267,6 +267,7 @@ impl ServiceView {
                 u64::from(is_of_last_run && task.status.state == TaskState::Complete);
         }
         let desired_tasks = match service.spec.mode {
+            _ if service.is_turned_off => 0,
             ServiceMode::Replicated { replicas } => replicas.saturating_sub(completed_tasks),
             ServiceMode::Global {} | ServiceMode::GlobalJob {} => desired_running,
             ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent,

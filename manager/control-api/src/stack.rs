@@ -12,6 +12,7 @@ mod ancestry;
 mod builds;
 mod contents;
 mod data;
+mod defaults;
 mod deploy;
 mod draft;
 mod history;
@@ -28,6 +29,7 @@ mod sequence;
 mod sets;
 mod sources;
 mod stopped;
+mod switch;
 mod target;
 mod unnamed;
 mod write;
@@ -37,6 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{Action, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Commit;
+use types::deployment::release::UpdateDefaults;
 use types::node::NodeState;
 use types::risk::Risk;
 use types::stack::FileNotes;
@@ -87,6 +90,8 @@ pub struct DeployStack {
     pub saving: SavingRequest,
     /// The services that are deployed as with [`ResolveImages::Changed`].
     pub kept_images: BTreeSet<String>,
+    /// By the name of the service. A service without an entry has exactly the settings of its spec.
+    pub update_defaults: BTreeMap<String, UpdateDefaults>,
     /// The key of the node for a new stack with Compose's rules.
     pub node: Option<String>,
     /// Ignored for a deployer, which cannot ask the nodes.

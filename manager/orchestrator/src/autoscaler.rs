@@ -140,7 +140,7 @@ fn scale(
     demands: &mut Demands,
     now: Timestamp,
 ) -> Option<Action> {
-    let settings = service.spec.autoscale()?;
+    let settings = service.spec.autoscale().filter(|_| !service.is_turned_off)?;
     let stored_scaling = service.scaling.as_ref()?;
     let current = service.spec.mode.replicas()?;
     let (cpu, cpu_problem) = cpu_load(state, service, &settings, measured, now);

@@ -78,6 +78,12 @@ pub(crate) fn has_started_with_data(task: &Task) -> bool {
     has_started(task) && task.spec.lasting_data().is_some()
 }
 
+/// Like [`has_started_with_data`], unless its node has found that data unchanged after its end.
+pub(crate) fn may_have_changed_data(task: &Task) -> bool {
+    let container = task.status.container_status.as_ref();
+    has_started_with_data(task) && !container.is_some_and(|container| container.has_kept_data)
+}
+
 /// Two contexts of a service: `deployed` has its stored spec, and `held` the spec for held slots,
 /// which during a paused deployment is the working one.
 #[derive(Clone, Copy)]

@@ -136,9 +136,9 @@ fn decide(state: &State, service: &Service, now: Timestamp) -> Decision {
         return Decision::Wait(timetable.next(now));
     };
     // If an earlier run is still active and forbids another, the time is skipped. A drill skips all,
-    // because the original swarm sends the same mails and invoices.
+    // because the original swarm sends the same mails and invoices. So does a stopped job.
     let is_drill = state.backups().is_some_and(|backups| backups.is_drill);
-    let run = job::next_run(state, service, now).filter(|_| !is_drill);
+    let run = job::next_run(state, service, now).filter(|_| !is_drill && !service.is_turned_off);
     Decision::Store(timetable.record(time, run.unwrap_or(status)))
 }
 

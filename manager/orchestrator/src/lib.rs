@@ -10,6 +10,7 @@
 //!   slots are only kept running (`held`).
 //! * [`Results`] stores the success or failure of deployments that no rolling update monitors, such
 //!   as new services and jobs.
+//! * [`Releases`] returns the services of a failed release together.
 //! * [`ErrorRates`] adds up the requests and errors of the new version in a trial.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs, and removes old one-off jobs.
@@ -57,6 +58,8 @@ mod orchestrator;
 mod progress;
 mod reaper;
 mod reinstate;
+mod releases;
+mod removal;
 mod replicated;
 mod restart;
 mod results;
@@ -89,6 +92,7 @@ pub use orchestrator::Orchestrator;
 pub use progress::task_progress;
 pub use reaper::Reaper;
 pub use reinstate::reinstate;
+pub use releases::Releases;
 pub use results::Results;
 pub use revision::is_up_to_date;
 pub use stacks::StackReaper;

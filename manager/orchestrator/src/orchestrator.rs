@@ -15,6 +15,7 @@ use types::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Versio
 
 use crate::batch;
 use crate::held::{self, Contexts};
+use crate::removal::Removals;
 use crate::service_context::{ServiceContext, SlotState, can_keep_tasks, is_misplaced};
 use crate::service_plan::{ServicePlan, SlotKey, set_desired};
 use crate::slot::group_by_slot;
@@ -54,6 +55,7 @@ pub struct Orchestrator {
     last_planned: Vec<ServiceId>,
     /// The time at which tasks began to run, if a later status has overwritten it.
     running_since: RunningSince,
+    removals: Removals,
 }
 
 impl Planner for Orchestrator {
@@ -68,6 +70,9 @@ impl Planner for Orchestrator {
                 self.mark_dependents(&service.spec.name);
                 if let Some(old) = change.old.as_ref().and_then(Object::as_service) {
                     self.unindex_service(old);
+                }
+                if change.new.is_none() {
+                    self.removals.note(service);
                 }
                 if let Some(new) = change.new.as_ref().and_then(Object::as_service) {
                     self.index_service(new);
@@ -106,7 +111,11 @@ impl Planner for Orchestrator {
     }
 
     fn resync(&mut self, state: &State) {
-        *self = Self { running_since: std::mem::take(&mut self.running_since), ..Self::default() };
+        *self = Self {
+            running_since: std::mem::take(&mut self.running_since),
+            removals: std::mem::take(&mut self.removals),
+            ..Self::default()
+        };
         self.running_since.retain(|id, _| state.task(*id).is_some());
         // This includes services that no longer exist, whose tasks must be removed.
         self.unchecked.extend(state.services_of_tasks());
@@ -124,6 +133,7 @@ impl Planner for Orchestrator {
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
+        self.removals.update(state, context.now);
         self.mark_affected(state);
         self.mark_indirect_dependents(state);
         let mut task_count = 0;
@@ -171,7 +181,7 @@ impl Orchestrator {
                 // The complete service can be much larger than the marked slots.
                 without_delaying_raft(plan_size(state, id), || match service {
                     Some(service) => self.reconcile(state, service, now, &mut service_plan),
-                    None => remove_tasks(state, id, &mut service_plan),
+                    None => self.removals.plan(state, id, now, &mut service_plan),
                 });
                 scope = Scope::Service;
             }
@@ -236,7 +246,7 @@ impl Orchestrator {
         plan: &mut ServicePlan<'_>,
     ) {
         let tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| &**task).collect();
-        if service.is_stopped {
+        if service.is_stopped || service.is_turned_off {
             return stop_tasks(state, service, &tasks, plan);
         }
         let deployed = ServiceContext::new(state, service, &tasks, now);
@@ -396,6 +406,7 @@ fn try_supervise_slots(
         || mode.is_job()
         || service.is_changing()
         || service.is_stopped
+        || service.is_turned_off
         || service.stage() != Stage::Free
     {
         return false;
@@ -449,15 +460,6 @@ fn stop_tasks(state: &State, service: &Service, tasks: &[&Task], plan: &mut Serv
         if scheduler::awaits_dependents(state, task) {
             plan.awaits_task = true;
         } else {
-            plan.add(vec![set_desired(task, TaskState::Remove)]);
-        }
-    }
-}
-
-/// Removes all tasks of a removed service. Those of local containers have no service, and stay.
-fn remove_tasks(state: &State, id: ServiceId, plan: &mut ServicePlan<'_>) {
-    for task in state.tasks_of_service(id) {
-        if task.desired_state < TaskState::Remove && !task.is_local() {
             plan.add(vec![set_desired(task, TaskState::Remove)]);
         }
     }

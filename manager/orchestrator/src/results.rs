@@ -83,6 +83,7 @@ impl Results {
         let needs_checks = !has_result
             && !service.is_changing()
             && !service.is_stopped
+            && !service.is_turned_off
             && !rollout.stage.is_held();
         let check = self.unfinished.get(&service.id).copied().unwrap_or_default();
         self.set(service.id, needs_checks.then_some(Check { has_changed: true, ..check }));

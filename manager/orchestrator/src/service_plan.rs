@@ -9,6 +9,7 @@ use types::deployment::{Outcome, Working};
 use types::id::RandomSource;
 use types::route::Route;
 use types::service::ServiceMode;
+use types::task::TaskCause;
 use types::update::UpdateState;
 use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
@@ -82,7 +83,7 @@ impl TaskTemplate {
             // A faulty update must fail early, so that the version that works can return. If the
             // update continues regardless, stopping each slow task would keep the service down.
             start_period_min: match service.rollout().working {
-                Working::Previous if !has_completed => Duration::ZERO,
+                Working::Previous if !has_completed || service.may_return() => Duration::ZERO,
                 _ => spec.task.rules().start_period_min(),
             },
             routes,
@@ -112,16 +113,35 @@ impl TaskTemplate {
         }
     }
 
-    /// The same template with what follows from the other services of its stack.
+    /// The same template with what follows from earlier tasks, and the other services of its stack.
     pub(crate) fn among_stack(self, state: &State, service: &Service) -> Self {
-        Self { ignores_exposed_ports: ignores_exposed_ports(state, service), ..self }
+        // Even a version that must fail early may start as slowly as its predecessors have.
+        let tasks = state.tasks_of_service(service.id);
+        let starts = tasks.filter_map(|task| task.status.container_status.as_ref());
+        let period_max = self.spec.rules().start_period_min() / 2;
+        let start_period_min = if self.start_period_min < period_max {
+            let slowest = starts.map(|container| container.healthy_after).max();
+            slowest.map_or(Duration::ZERO, |time| time.saturating_mul(2).min(period_max))
+        } else {
+            self.start_period_min
+        };
+        Self {
+            ignores_exposed_ports: ignores_exposed_ports(state, service),
+            start_period_min,
+            ..self
+        }
     }
 
     /// The same template for the restart of `ended`, whose quick failures it continues to count.
-    pub(crate) fn after(self, ended: &Task) -> Self {
+    pub(crate) fn after(mut self, ended: &Task) -> Self {
         if !self.spec.is_same_work(&ended.spec) {
-            self
-        } else if self.lacks_success && has_ended_badly(ended) {
+            return self;
+        }
+        // The failure is known by now. A program that only starts slowly must not be stopped again.
+        if ended.status.cause == Some(TaskCause::Unhealthy) {
+            self.start_period_min = self.spec.rules().start_period_min();
+        }
+        if self.lacks_success && has_ended_badly(ended) {
             // A download or a health check that never passes can make each attempt take minutes.
             Self { quick_failures: ended.quick_failures.saturating_add(1), ..self }
         } else {

@@ -25,7 +25,7 @@ use types::deployment::{Effect, Event, Outcome, Rollout, Working};
 use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
 use types::{Service, ServiceSpec, Task, TaskState};
 
-pub(crate) use self::failure::{automatic_rollback, fail_because, usable_previous};
+pub(crate) use self::failure::{automatic_rollback, fail_because, returned, usable_previous};
 use self::progress::{End, Turn, UpdateProgress};
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitoring_ends_at};
 use crate::service_context::ServiceContext;

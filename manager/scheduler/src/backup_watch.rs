@@ -285,7 +285,7 @@ fn current_records(state: &State, backups: &Backups, now: Timestamp) -> Vec<Back
                 .map(|subject| subject.slot),
         );
         // A service can get its first backup while it is stopped.
-        if all.is_empty() && service.spec.mode.replicas() == Some(0) {
+        if all.is_empty() && service.is_meant_to_rest() {
             all.insert(1);
         }
         for slot in all {

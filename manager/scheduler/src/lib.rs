@@ -54,5 +54,5 @@ pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
 pub use sets::{SetSpread, expected_spread};
 pub use sources::{NoNode, Reason, Sites, Wishes, select_nodes};
-pub use stops::{Stops, awaits_dependents, awaits_migration};
+pub use stops::{Stops, awaits_dependents, awaits_migration, is_at_work};
 pub use successors::Successors;

@@ -189,6 +189,16 @@ fn is_on_drained_node(state: &State, task: &Task) -> bool {
     node.is_some_and(|node| node.spec.availability == Availability::Drain)
 }
 
+/// Whether a task runs on a node that would report its end.
+#[must_use]
+pub fn is_at_work(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    task.status.state == TaskState::Running
+        && node.is_some_and(|node| {
+            node.status.state == NodeState::Ready && !node.status.is_unreachable
+        })
+}
+
 /// Whether a task that must stop keeps running for one that depends on it, also indirectly, and is
 /// stopping too. They stop together if they leave one node, or if their stack stops.
 #[must_use]
@@ -197,21 +207,16 @@ pub fn awaits_dependents(state: &State, task: &Task) -> bool {
         let is_leaving = !other.is_runnable()
             || is_on_drained_node(state, other)
             || volumes::is_evicted(state, other);
-        dependent.is_stopped || (is_leaving && other.node_id == task.node_id)
+        dependent.is_stopped
+            || dependent.is_turned_off
+            || (is_leaving && other.node_id == task.node_id)
     };
-    let is_at_work = |other: &Task| {
-        let node = other.node_id.and_then(|id| state.node(id));
-        other.status.state == TaskState::Running
-            && node.is_some_and(|node| {
-                node.status.state == NodeState::Ready && !node.status.is_unreachable
-            })
-    };
-    let mut names = Vec::from_iter(is_at_work(task).then_some(&task.service_name));
+    let mut names = Vec::from_iter(is_at_work(state, task).then_some(&task.service_name));
     let mut seen = BTreeSet::from([task.service_id]);
     while let Some(name) = names.pop() {
         for dependent in state.dependents(name).filter(|dependent| seen.insert(dependent.id)) {
             let mut tasks = state.tasks_of_service(dependent.id);
-            if tasks.any(|other| is_at_work(other) && stops_with_task(dependent, other)) {
+            if tasks.any(|other| is_at_work(state, other) && stops_with_task(dependent, other)) {
                 return true;
             }
             names.push(&dependent.spec.name);

@@ -26,6 +26,14 @@ pub(crate) fn explain(
     if let Some(advice) = activation_advice(state, placement) {
         return reason + &advice;
     }
+    if has_working_set(state, task) {
+        let mut holders = placement.nodes.iter().filter_map(|id| state.node(*id));
+        let Some(down) = holders.find(|node| node.status.state == NodeState::Down) else {
+            return reason;
+        };
+        let name = down.hostname();
+        return format!("{reason}; if node {name} is lost, run `swarmctl node rm {name}`");
+    }
     let record = state.backup_record(task.backup_subject());
     let has_data = |record: &&BackupRecord| {
         !record.result.volumes.is_empty()
@@ -41,6 +49,15 @@ pub(crate) fn explain(
     let slot = if replicas == Some(1) { String::new() } else { format!(" --slot {}", task.slot) };
     let service = &task.service_name;
     format!("{reason}; if the data is lost, run `swarmctl service restore {service}{slot}`")
+}
+
+/// Whether a task is a member of a set whose majority runs, and has newer data than any backup.
+fn has_working_set(state: &State, task: &Task) -> bool {
+    let Some(service) = state.service(task.service_id) else { return false };
+    let set = state.set_of(service);
+    let size: u64 = set.iter().filter_map(|member| member.spec.mode.replicas()).sum();
+    let tasks = set.iter().flat_map(|member| state.tasks_of_service(member.id));
+    2 * tasks.filter(|other| other.is_runnable() && other.is_healthy()).count() as u64 > size
 }
 
 /// The reason alone, without advice for lost data.

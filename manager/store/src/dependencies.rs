@@ -93,7 +93,8 @@ impl State {
             let deployment = needed.present_deployment();
             if needed.update_state() == Some(UpdateState::RollbackStarted)
                 && deployment.moment() == moment
-                && !deployment.is_automatic
+                && (!deployment.is_automatic || needed.spec.task.rules().returns_together())
+                && !needed.is_turned_off
                 && !self.has_missed(needed, DependencyCondition::Healthy)
             {
                 return Some(needed);
@@ -181,16 +182,15 @@ impl State {
         None
     }
 
-    /// Whether a task of the service is up or has done its work, or there are no replicas to wait for.
+    /// Whether a task of the service is up or has done its work, or there are no tasks to wait for.
     fn is_up(&self, service: &Service, is_task_up: fn(&Task) -> bool) -> bool {
-        let has_no_replicas = service.spec.mode == ServiceMode::Replicated { replicas: 0 };
         // The state of tasks on nodes that are down is unknown.
         let is_known = |task: &Task| {
             let node = task.node_id.and_then(|id| self.node(id));
             node.is_some_and(|node| node.status.state != NodeState::Down)
         };
         let mut tasks = self.tasks_of_service(service.id);
-        has_no_replicas
+        service.is_meant_to_rest()
             || tasks.any(|task| task.is_runnable() && is_task_up(task) && is_known(task))
             || self.finished_slots(service) > 0
             || (service.is_migration() && self.has_completed(service))

@@ -120,7 +120,10 @@ impl State {
     /// Whether an update of the service is due, runs or is monitored. A trial does not count: it can
     /// last for days, and the stable tasks serve meanwhile. Neither does a longer watch.
     fn is_being_deployed(&self, service: &Service) -> bool {
-        if service.spec.mode.is_job() || self.trial_before(service).is_some() {
+        if service.spec.mode.is_job()
+            || service.is_turned_off
+            || self.trial_before(service).is_some()
+        {
             return false;
         }
         if service.rollout().has_passed_monitor {

@@ -2,6 +2,7 @@
 
 use types::deployment::ReturnOrder;
 use types::deployment::data::{DataProgress, DataRollback};
+use types::deployment::release::UpdateDefaults;
 use types::deployment::verdict::{Cause, Goal, Verdict};
 use types::deployment::{
     Commit, DataReturn, Deployment, DeploymentView, Outcome, ReturnedVolume, Rollout, Saving,
@@ -41,6 +42,10 @@ messages! {
     required Rollout = objects::Rollout {
         outcome, working, previous_number, has_taken_over, has_touched_data, stage, queued_at,
         is_migration, queued_index, has_passed_monitor, recovered_at, stops_anyway_until,
+        returns_with_release, may_return,
+    }
+    required UpdateDefaults = control::UpdateDefaults {
+        returns, selects_order, selects_rollback_order,
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,

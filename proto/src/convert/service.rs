@@ -37,7 +37,7 @@ enums! {
 messages! {
     required Service = objects::Service {
         id, meta, spec, spec_version, previous_spec, update_status, endpoint, trace, job_status,
-        deployment, trial, scaling, rebalancing, rollout, is_stopped, logins,
+        deployment, trial, scaling, rebalancing, rollout, is_stopped, is_turned_off, logins,
     } - registry_auth
     required Trial = objects::Trial {
         state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version,

@@ -31,6 +31,7 @@ messages! {
     }
     default ContainerStatus = objects::ContainerStatus {
         container_id, pid, exit_code, oom_killed, ports, regular_check_after, is_unhealthy,
+        healthy_after, has_kept_data,
     }
     required TaskSpec = objects::TaskSpec {
         container, restart_policy, placement, networks, force_update, log_driver, compose,

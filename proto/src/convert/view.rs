@@ -145,6 +145,8 @@ responses! {
     DeployStackResponse::into_plan -> ChangePlan = decode_single(plan);
     RollbackStackResponse::into_plan -> ChangePlan = decode_single(plan);
     RemoveStackResponse::into_plan -> ChangePlan = decode_single(plan);
+    StopStackResponse::into_plan -> ChangePlan = decode_single(plan);
+    StartStackResponse::into_plan -> ChangePlan = decode_single(plan);
 }
 
 /// Decodes a message. An absent message counts as an empty one, as everywhere in protobuf.

@@ -79,6 +79,8 @@
     ("/swarm.control.v1.Control/RollbackStack", is_valid::<packages::swarm::control::v1::RollbackStackRequest>),
     ("/swarm.control.v1.Control/RollbackStackData", is_valid::<packages::swarm::control::v1::RollbackStackDataRequest>),
     ("/swarm.control.v1.Control/RemoveStack", is_valid::<packages::swarm::control::v1::RemoveStackRequest>),
+    ("/swarm.control.v1.Control/StopStack", is_valid::<packages::swarm::control::v1::StopStackRequest>),
+    ("/swarm.control.v1.Control/StartStack", is_valid::<packages::swarm::control::v1::StartStackRequest>),
     ("/swarm.control.v1.Control/MoveStack", is_valid::<packages::swarm::control::v1::MoveStackRequest>),
     ("/swarm.control.v1.Control/WatchStack", is_valid::<packages::swarm::control::v1::WatchStackRequest>),
     ("/swarm.control.v1.Control/GetStackRules", is_valid::<packages::swarm::control::v1::GetStackRulesRequest>),

@@ -98,6 +98,8 @@ pub mod control {
     pub const ROLLBACK_STACK: Rpc<swarm::control::v1::RollbackStackRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStack");
     pub const ROLLBACK_STACK_DATA: Rpc<swarm::control::v1::RollbackStackDataRequest> = Rpc::new("/swarm.control.v1.Control/RollbackStackData");
     pub const REMOVE_STACK: Rpc<swarm::control::v1::RemoveStackRequest> = Rpc::new("/swarm.control.v1.Control/RemoveStack");
+    pub const STOP_STACK: Rpc<swarm::control::v1::StopStackRequest> = Rpc::new("/swarm.control.v1.Control/StopStack");
+    pub const START_STACK: Rpc<swarm::control::v1::StartStackRequest> = Rpc::new("/swarm.control.v1.Control/StartStack");
     pub const MOVE_STACK: Rpc<swarm::control::v1::MoveStackRequest> = Rpc::new("/swarm.control.v1.Control/MoveStack");
     pub const WATCH_STACK: Rpc<swarm::control::v1::WatchStackRequest> = Rpc::new("/swarm.control.v1.Control/WatchStack");
     pub const GET_STACK_RULES: Rpc<swarm::control::v1::GetStackRulesRequest> = Rpc::new("/swarm.control.v1.Control/GetStackRules");

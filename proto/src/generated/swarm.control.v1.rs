@@ -1129,6 +1129,12 @@ pub struct DeployStackRequest {
     /// The services that are deployed as with RESOLVE_IMAGES_CHANGED.
     #[prost(string, repeated, tag = "31")]
     pub kept_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// By the name of the service. A service without an entry has exactly the settings of its spec.
+    #[prost(btree_map = "string, message", tag = "34")]
+    pub update_defaults: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        UpdateDefaults,
+    >,
     /// The key of the node for a new stack with Compose's rules.
     #[prost(string, optional, tag = "60")]
     pub node: ::core::option::Option<::prost::alloc::string::String>,
@@ -1363,6 +1369,43 @@ pub mod outdated_image {
         #[prost(string, tag = "5")]
         Error(::prost::alloc::string::String),
     }
+}
+/// What the files of a stack leave to the managers in the updates of a service.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateDefaults {
+    /// It returns to its working version after a failed release.
+    #[prost(bool, tag = "1")]
+    pub returns: bool,
+    #[prost(bool, tag = "2")]
+    pub selects_order: bool,
+    #[prost(bool, tag = "3")]
+    pub selects_rollback_order: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StopStackRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Names with or without that of the stack. Empty for all services.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StopStackResponse {
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<ChangePlan>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartStackRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// As in StopStackRequest.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StartStackResponse {
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<ChangePlan>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackStackRequest {
@@ -2793,6 +2836,23 @@ pub mod control_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn stop_stack(&self, request: StopStackRequest) -> Call<StopStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/StopStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn start_stack(
+            &self,
+            request: StartStackRequest,
+        ) -> Call<StartStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/StartStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
         pub fn move_stack(&self, request: MoveStackRequest) -> Call<MoveStackResponse> {
             self.0
                 .call(
@@ -3292,6 +3352,16 @@ pub mod control_server {
             &self,
             request: Request<RemoveStackRequest>,
         ) -> Result<Response<RemoveStackResponse>, Status>;
+        /// Stops services of a stack, which keep their settings and data.
+        async fn stop_stack(
+            &self,
+            request: Request<StopStackRequest>,
+        ) -> Result<Response<StopStackResponse>, Status>;
+        /// Starts stopped services of a stack, with those on which they depend.
+        async fn start_stack(
+            &self,
+            request: Request<StartStackRequest>,
+        ) -> Result<Response<StartStackResponse>, Status>;
         /// Moves a stack with its volumes. The caller checks that the target has its absolute paths.
         async fn move_stack(
             &self,
@@ -3570,6 +3640,12 @@ pub mod control_server {
                 }
                 "/swarm.control.v1.Control/RemoveStack" => {
                     call.single(self, Self::remove_stack, one)
+                }
+                "/swarm.control.v1.Control/StopStack" => {
+                    call.single(self, Self::stop_stack, one)
+                }
+                "/swarm.control.v1.Control/StartStack" => {
+                    call.single(self, Self::start_stack, one)
                 }
                 "/swarm.control.v1.Control/MoveStack" => {
                     call.single(self, Self::move_stack, one)

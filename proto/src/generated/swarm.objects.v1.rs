@@ -57,6 +57,9 @@ pub struct Service {
     /// Whether it runs no tasks, because the data of its stack is returning to an earlier moment.
     #[prost(bool, tag = "291")]
     pub is_stopped: bool,
+    /// Whether it runs no tasks, because a user has stopped it.
+    #[prost(bool, tag = "292")]
+    pub is_turned_off: bool,
 }
 /// The state of the present deployment of a service.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -93,6 +96,12 @@ pub struct Rollout {
     /// The last spec version whose update does not wait for the members of a set or for migrations.
     #[prost(uint64, tag = "30")]
     pub stops_anyway_until: u64,
+    /// Whether the files of its stack let it return after a failed release.
+    #[prost(bool, tag = "40")]
+    pub returns_with_release: bool,
+    /// Whether its present version belongs to a release without a result, and may still return.
+    #[prost(bool, tag = "41")]
+    pub may_return: bool,
 }
 /// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -578,6 +587,12 @@ pub struct ContainerStatus {
     /// Whether it has failed its health check too often, and was not stopped for that.
     #[prost(bool, tag = "142")]
     pub is_unhealthy: bool,
+    /// Nanoseconds from its start to its first successful health check; 0 if that is unknown.
+    #[prost(uint64, tag = "143")]
+    pub healthy_after: u64,
+    /// Whether it has ended, and its node has found no change in its writable mounts since its start.
+    #[prost(bool, tag = "144")]
+    pub has_kept_data: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskSpec {
@@ -1838,6 +1853,9 @@ pub struct BaseImage {
 pub struct FileNotes {
     #[prost(fixed32, optional, tag = "1")]
     pub directory: ::core::option::Option<u32>,
+    /// The identity of that directory in its file system.
+    #[prost(fixed32, optional, tag = "9")]
+    pub inode: ::core::option::Option<u32>,
     /// The name of the Git repository, with the path of the project in it.
     #[prost(fixed32, optional, tag = "2")]
     pub repository: ::core::option::Option<u32>,

@@ -253,6 +253,8 @@ fn service_roundtrips() {
                 has_passed_monitor: true,
                 recovered_at: Timestamp(12),
                 stops_anyway_until: 13,
+                returns_with_release: true,
+                may_return: true,
                 outcome: Outcome::Failed,
                 working: Working::Previous,
                 previous_number: 3,
@@ -280,6 +282,7 @@ fn service_roundtrips() {
                 saving: Some(types::deployment::Saving { is_release: true, copies: vec![] }),
             }),
             is_stopped: true,
+            is_turned_off: true,
         };
         assert_eq!(Service::try_from(objects::Service::from(&service)), Ok(service));
     }
@@ -319,6 +322,8 @@ fn task_roundtrips() {
                     oom_killed: true,
                     is_unhealthy: true,
                     regular_check_after: Duration::from_secs(9),
+                    healthy_after: Duration::from_secs(10),
+                    has_kept_data: true,
                     ports: vec![PublishedPort {
                         target_port: 80,
                         published_port: 32_768,

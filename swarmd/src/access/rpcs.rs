@@ -137,6 +137,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::ROLLBACK_STACK, WRITE_STACK),
         in_raft_log(control::ROLLBACK_STACK_DATA, WRITE_STACK),
         in_raft_log(control::REMOVE_STACK, WRITE_STACK),
+        in_raft_log(control::STOP_STACK, WRITE_STACK),
+        in_raft_log(control::START_STACK, WRITE_STACK),
         in_raft_log(control::MOVE_STACK, WRITE),
         unrecorded(control::GET_STACK_RULES, READ_STACK),
         unrecorded(control::LIST_DEPLOYMENTS, READ_STACK),

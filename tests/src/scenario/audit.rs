@@ -23,7 +23,7 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
                 planner == "orchestrator"
                     && (keeps_running || state.task(*id).is_none_or(|task| may_stop(state, task)))
             }
-            Action::Rollout { .. } => matches!(planner, "orchestrator" | "results"),
+            Action::Rollout { .. } => matches!(planner, "orchestrator" | "results" | "releases"),
             Action::Scale { .. } => planner == "autoscaler",
             // It starts a stack whose data has returned.
             Action::Update(Object::Service(new)) if planner == "volume mover" => {
@@ -37,7 +37,10 @@ pub(super) fn check_plan(planner: &str, actions: &[Action], state: &State) {
                 })
             }
             Action::Update(Object::Service(_)) => {
-                matches!(planner, "orchestrator" | "job starter" | "rebalancer" | "error rates")
+                matches!(
+                    planner,
+                    "orchestrator" | "job starter" | "rebalancer" | "error rates" | "releases"
+                )
             }
             Action::TaskAssign { status, .. } => {
                 planner == "scheduler" && status.state.owner() == Owner::Scheduler

@@ -14,9 +14,12 @@
 //! ```
 
 mod creation;
+mod data;
 mod outcome;
+mod start_record;
 
 use std::convert::identity;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +46,6 @@ use crate::local_options::LocalOptions;
 use crate::plan;
 use crate::problem::Problem;
 use crate::readiness::{Ports, Sockets};
-use crate::records::Record;
 use crate::resources::{Resource, pull_images};
 use crate::shared::Shared;
 use crate::sidecars::stopped_error;
@@ -101,6 +103,12 @@ struct Observed {
     ports: Option<Vec<PublishedPort>>,
     /// See [`ContainerStatus::regular_check_after`]. `None` unless this daemon found it healthy.
     regular_check_after: Option<Duration>,
+    /// See [`ContainerStatus::healthy_after`]. `None` unless this daemon found it healthy.
+    healthy_after: Option<Duration>,
+    /// The writable mounts on this machine. `None` if they are unknown, or cannot all be read.
+    written_paths: Option<Vec<PathBuf>>,
+    /// See [`ContainerStatus::has_kept_data`].
+    has_kept_data: bool,
 }
 
 impl ContainerController {
@@ -290,6 +298,7 @@ impl Controller for ContainerController {
             Some(_) => 0,
             None => u32::try_from(observed.container.as_ref()?.pid()).unwrap_or(0),
         };
+        let reported = self.inner.task().status.container_status.clone().unwrap_or_default();
         Some(ContainerStatus {
             container_id: self.inner.id.to_string(),
             pid,
@@ -297,10 +306,11 @@ impl Controller for ContainerController {
             oom_killed: exit.is_some_and(|exit| exit.oom_killed),
             ports: self.inner.ports(&observed),
             is_unhealthy: exit.is_none() && self.inner.problem.is_unhealthy(),
-            regular_check_after: observed.regular_check_after.unwrap_or_else(|| {
-                let reported = self.inner.task().status.container_status.clone();
-                reported.map_or(Duration::ZERO, |container| container.regular_check_after)
-            }),
+            regular_check_after: observed
+                .regular_check_after
+                .unwrap_or(reported.regular_check_after),
+            healthy_after: observed.healthy_after.unwrap_or(reported.healthy_after),
+            has_kept_data: observed.has_kept_data || reported.has_kept_data,
         })
     }
 
@@ -356,9 +366,15 @@ impl Inner {
             } else {
                 task.start_period_min
             };
+            let is_on_probation = task.is_on_probation() && !task.may_be_unhealthy;
             Readiness {
-                probe: Probe::new(check, &config)
-                    .map(|probe| probe.with_start_period_min(start_period_min)),
+                probe: Probe::new(check, &config).map(|probe| {
+                    if is_on_probation && probe.waits_for(start_period_min) {
+                        probe
+                    } else {
+                        probe.with_start_period_min(start_period_min)
+                    }
+                }),
                 ports: Ports::new(&task, &inner.shared.networks.endpoints(), &config.exposed_ports),
             }
         })
@@ -384,6 +400,7 @@ impl Inner {
         };
         let regular_check_after = probe.until_healthy(target, early_start).await?;
         self.observed.lock().regular_check_after = Some(regular_check_after);
+        self.observed.lock().healthy_after = self.started_at().map(|at| Timestamp::now().since(at));
         // It must also listen on the ports of its routes, which may have changed meanwhile.
         let ports = Ports::new(&self.task(), &self.shared.networks.endpoints(), &[]);
         ports.wait_for_routes(sockets, target.problem).await
@@ -452,22 +469,6 @@ impl Inner {
         }
     }
 
-    /// Records that the program is about to start, and returns its sidecar. Blocks.
-    fn record_start(&self) -> Result<Option<TaskId>, Error> {
-        let Some(record) = self.shared.records.get(self.id) else { return Ok(None) };
-        let task = self.task();
-        let started = Record {
-            is_started: true,
-            started_at: Timestamp::now(),
-            stop_grace: Some(task.spec.container.stop_grace()),
-            oom_score: self.shared.oom_score(&task),
-            ..record
-        };
-        let written = self.shared.records.put(self.id, &started);
-        written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))?;
-        Ok(started.sidecar)
-    }
-
     /// Returns the task's container, if it exists.
     async fn find(&self) -> Result<Option<Container>, Error> {
         if let Some(container) = self.observed.lock().container.clone() {
@@ -528,15 +529,14 @@ impl Inner {
             if !self.task().is_local() {
                 self.shared.report_unmounts(self.id);
             }
-            let record = self.shared.records.get(self.id);
-            let started = record.filter(|record| record.started_at.is_set());
-            let run_ns =
-                started.map_or(0, |record| exit.finished_at_ns.saturating_sub(record.started_at.0));
+            let run_ns = self.started_at().map_or(0, |at| exit.finished_at_ns.saturating_sub(at.0));
             let seconds = Duration::from_nanos(run_ns).as_secs();
             self.report_with("die", |event| {
                 event.with("exitCode", exit.code).with("execDuration", seconds)
             });
         }
+        let has_kept_data = self.has_kept_data().await;
+        self.observed.lock().has_kept_data |= has_kept_data;
         if let Err(error) = self.disconnect().await {
             tracing::warn!(task = %self.id, %error, "failed to detach task from networks");
         }

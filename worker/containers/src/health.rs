@@ -100,6 +100,11 @@ impl Probe {
         })
     }
 
+    /// Whether a container that needs this long to become healthy is not stopped before.
+    pub(crate) fn waits_for(&self, time: Duration) -> bool {
+        time <= self.start_period.saturating_add(self.interval.saturating_mul(self.retries))
+    }
+
     /// Extends a shorter start period to `period`, without making the checks rarer.
     pub(crate) fn with_start_period_min(self, period: Duration) -> Self {
         if period <= self.start_period {

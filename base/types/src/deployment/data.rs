@@ -58,6 +58,7 @@ impl Service {
             outcome: old.outcome,
             working: Working::Neither,
             previous_number: old.previous_number,
+            returns_with_release: old.returns_with_release,
             ..Rollout::default()
         };
         Self { is_stopped: true, rollout: Some(rollout), update_status: None, trial: None, ..self }

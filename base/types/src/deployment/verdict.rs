@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::progress::{Progress, Slot, SlotStage};
-use super::{Outcome, Stage, Working};
+use super::{Outcome, Stage, Working, release};
 use crate::trial::TrialState;
 use crate::update::{MONITOR_DEFAULT, UpdateCause, UpdateState};
 use crate::{Service, Timestamp, Version};
@@ -24,6 +24,8 @@ use crate::{Service, Timestamp, Version};
 const FAILURES_MAX: u32 = 5;
 /// The same where the rules expect early crashes: a minute of restarts.
 const EARLY_FAILURES_MAX: u32 = 12;
+/// The same for a version that can return, whose service may be down until it does.
+const RETURNING_FAILURES_MAX: u32 = 3;
 /// The longest time for which a [`Wait`] holds back a success that the leader has not stored yet.
 const STORING_TIME: Duration = Duration::from_secs(1);
 
@@ -118,6 +120,10 @@ pub fn judge(
     since: Timestamp,
     now: Timestamp,
 ) -> Judgment {
+    if progress.service.is_turned_off {
+        let has_ended = progress.ended() == progress.slots.len() && progress.stopping_tasks == 0;
+        return if has_ended { Verdict::Succeeded } else { Verdict::Progressing }.into();
+    }
     let judgment = match settled(progress, goal, since, now) {
         None => Verdict::Progressing.into(),
         Some((_, at)) if at > now => Judgment { verdict: Verdict::Monitored, review_at: Some(at) },
@@ -193,8 +199,12 @@ fn keeps_crashing(progress: &Progress, stack: &[&Progress], since: Timestamp) ->
     let task = &progress.service.spec.task;
     let is_early = task.rules().expects_early_crashes() && stack.len() > 1;
     let limit = if is_early { EARLY_FAILURES_MAX } else { FAILURES_MAX };
-    let mut fatal =
-        progress.failures().filter(|failures| failures.count >= limit && failures.last_at > since);
+    let rollout = progress.service.rollout();
+    let can_return = rollout.may_return && !rollout.has_touched_data;
+    let count_min = if can_return { RETURNING_FAILURES_MAX } else { limit };
+    let mut fatal = progress
+        .failures()
+        .filter(|failures| failures.count >= count_min && failures.last_at > since);
     fatal.any(|failures| {
         // The count starts again once the others run. That grace ends, because some restart forever.
         let restarts = if failures.count < 2 * limit { limit - 1 } else { 0 };
@@ -286,6 +296,9 @@ impl Wait {
                 !(can_continue && services[*at].is_some_and(|own| is_optional(own, &stack)))
             })
             .find_map(|at| origin(at, services, &result.services));
+        if failure.is_some() && is_returning(&stack, now) {
+            return result;
+        }
         if let Some((culprit, cause)) = failure {
             result.services[culprit] = Verdict::Failed(cause);
             result.verdict = Verdict::Failed(cause);
@@ -337,8 +350,22 @@ impl Member {
     }
 }
 
+/// Whether the services of a failed [release] are about to return, or are returning. A command only
+/// ends afterward, so that its message and the next command find the result.
+fn is_returning(stack: &[&Progress], now: Timestamp) -> bool {
+    stack.iter().any(|progress| {
+        let service = &progress.service;
+        let has_begun = service.spec.task.rules().returns_together()
+            && service.update_state() == Some(UpdateState::RollbackStarted)
+            && service.present_deployment().is_automatic
+            && !service.is_turned_off
+            && !keeps_crashing(progress, stack, Timestamp::default());
+        has_begun || (service.may_return() && release::culprit(service, stack, now).is_some())
+    })
+}
+
 /// Whether other services depend on this one, but all of them go ahead after its failure.
-fn is_optional(progress: &Progress, stack: &[&Progress]) -> bool {
+pub(super) fn is_optional(progress: &Progress, stack: &[&Progress]) -> bool {
     let all = stack.iter().flat_map(|other| &other.service.spec.depends_on);
     let on_it = all.filter(|dependency| dependency.service == progress.service.spec.name);
     on_it.map(|dependency| dependency.required).max() == Some(false)

@@ -44,7 +44,8 @@ impl TaskSpec {
     }
 
     /// Single files beside the Compose file are settings, even if their mount is writable.
-    fn writes_data(&self) -> bool {
+    #[must_use]
+    pub fn writes_data(&self) -> bool {
         let mut written = self.container.mounts.iter().filter(|mount| !mount.read_only);
         let has_volume = written.any(|mount| {
             mount.kind == MountKind::Volume

@@ -285,6 +285,8 @@ impl Service {
             has_passed_monitor: false,
             recovered_at: old_rollout.recovered_at,
             stops_anyway_until: 0,
+            returns_with_release: old_rollout.returns_with_release,
+            may_return: false,
         });
         changed.deployment = Some(Deployment {
             number: old_deployment.number + 1,

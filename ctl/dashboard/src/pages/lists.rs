@@ -37,12 +37,14 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Html> {
     table(&["Name", "Tasks", "Services", "Reached at", "Changed"], stacks, |(name, services)| {
         let non_jobs = || services.iter().filter(|service| service.job.is_none());
         // Surplus tasks of one service must not hide those that another one lacks.
-        let tasks = states::replicas(
+        let counts = states::replicas(
             view.swarm,
             services.iter().map(|service| service.name()),
             non_jobs().map(|service| service.running.min(service.desired)).sum(),
             non_jobs().map(|service| service.desired).sum(),
         );
+        let is_stopped = services.iter().all(|service| service.service.is_turned_off);
+        let tasks = if is_stopped { states::stopped() } else { counts };
         let update = services.iter().find_map(|service| states::update(service));
         let changed_at = services.iter().map(|service| service.service.meta.updated_at).max();
         html! { tr {

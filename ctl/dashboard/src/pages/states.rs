@@ -122,8 +122,15 @@ pub(super) fn replicas<'a>(
     badge_of(swarm, services, tone, &format!("{running} of {desired}"))
 }
 
+pub(super) fn stopped() -> Html {
+    badge(Tone::Quiet, report::services::STOPPED)
+}
+
 pub(super) fn service(swarm: &Snapshot, view: &ServiceView) -> Html {
     let own_badge = |tone, text: &str| badge_of(swarm, [view.name()], tone, text);
+    if view.service.is_turned_off {
+        return stopped();
+    }
     let stable = [view.running, view.desired];
     if let Some(counts) = report::services::trial_counts(&view.service, stable, &swarm.tasks) {
         return own_badge(

@@ -7,6 +7,8 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use proto::control::{ListTasksRequest, ServiceLogsRequest};
 use proto::logs::LogOptions;
+use types::task::TaskCause;
+use types::update::UpdateCause;
 use types::{Service, Task, TaskId};
 
 const LINES: u64 = 10;
@@ -32,7 +34,7 @@ pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> E
     let status = service.update_status.clone().unwrap_or_default();
     let result = match report::tasks::update_failure(&status, &tasks) {
         Some(failure) => format!("rollback completed after {failure}"),
-        None => status.message,
+        None => status.message.clone(),
     };
     let version = match service.present_deployment().restores {
         // The deployments of a stack have other numbers than those of its services.
@@ -42,8 +44,18 @@ pub(super) async fn rolled_back(connection: &Connection, service: &Service) -> E
         Some(_) | None => "the previous version".to_owned(),
     };
     let image = report::without_digest(&service.spec.task.container.image);
+    let is_unhealthy = |task: &Task| {
+        status.cause == Some(UpdateCause::TaskFailed(task.id))
+            && task.status.cause == Some(TaskCause::Unhealthy)
+            && task.is_on_probation()
+    };
+    let hint = if tasks.iter().any(is_unhealthy) {
+        "; if the new one only starts slowly, give its health check a longer start_period"
+    } else {
+        ""
+    };
     Error::Failed(format!(
-        "service rolled back: {result}; {version} runs again, with image {image}"
+        "service rolled back: {result}; {version} runs again, with image {image}{hint}"
     ))
 }
 

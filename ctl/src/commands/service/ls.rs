@@ -57,7 +57,9 @@ pub(crate) async fn print(
         for (row, view) in rows.iter_mut().zip(&views) {
             let service = &view.service;
             row["Image"] = report::services::image(service).into();
-            if service.open_trial().is_some() {
+            if service.is_turned_off {
+                row["Replicas"] = report::services::STOPPED.into();
+            } else if service.open_trial().is_some() {
                 let services = vec![service.id.to_string()];
                 let request = ListTasksRequest { services, ..ListTasksRequest::default() };
                 let tasks = connection.control().list_tasks(request).await?.into_tasks()?;

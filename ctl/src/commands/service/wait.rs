@@ -16,6 +16,7 @@ use ctl_client::output;
 use ctl_client::output::human::go_duration;
 use types::deployment::progress::{Progress, Slot, SlotStage};
 use types::deployment::verdict::{Cause, Goal, Verdict};
+use types::stack::STACK_LABEL;
 use types::update::UpdateState;
 use types::{Service, ServiceSpec, TaskId};
 
@@ -53,6 +54,8 @@ pub(crate) enum Operation {
     Rebalance,
     /// A run of a job.
     JobRun,
+    /// The start of a stopped service, which continues its update or rollback.
+    Start,
     /// The command has not changed the service, but an earlier update may still be in progress.
     Unchanged,
 }
@@ -63,6 +66,8 @@ impl Operation {
             Self::Update | Self::Rebalance | Self::JobRun => Goal::Update,
             Self::Rollback | Self::Scale => Goal::OtherChange,
             Self::Unchanged => Goal::without_change(service),
+            Self::Start if Goal::without_change(service) == Goal::Update => Goal::Update,
+            Self::Start => Goal::OtherChange,
         }
     }
 }
@@ -94,6 +99,14 @@ impl WaitFlags {
         service: &Service,
         operation: Operation,
     ) -> Result<(), Error> {
+        if let Some(stack) = service.spec.labels.get(STACK_LABEL).filter(|_| service.is_turned_off)
+        {
+            output::note(format!(
+                "warning: service {} stays stopped until you run `swarmctl stack start {stack}`",
+                service.spec.name
+            ));
+            return Ok(());
+        }
         if self.detach {
             return Ok(());
         }

@@ -81,7 +81,7 @@ fn by_service<'s>(
         of_tasks.entry(task.service_id).or_default().extend(ports.map(|port| address(port, node)));
     }
     let mut addresses = BTreeMap::new();
-    for service in services.iter().filter(|service| service.spec.mode.replicas() != Some(0)) {
+    for service in services.iter().filter(|service| !service.is_meant_to_rest()) {
         let routes = service.spec.routes();
         let mut texts =
             Vec::from_iter(routes.iter().map(|own| route::marked(own.url(route_ports), own)));

@@ -121,7 +121,11 @@ impl FileSource<'_> {
         let commit = commit::of(&project.directory).await;
         let images = builds.run(&connection, project, flags, goal, spec, notes).await?;
         *unbuilt = images.unbuilt;
+        let update_defaults = project.services.iter().map(|service| {
+            (project.service_name(&service.name), (&service.update_defaults).into())
+        });
         let request = DeployStackRequest {
+            update_defaults: update_defaults.collect(),
             changes_rules: stored.rules.is_some_and(|present| present != rules),
             builds: images.records.iter().map(Into::into).collect(),
             commit: commit.as_ref().map(Into::into),

@@ -18,7 +18,7 @@ pub(super) struct Waiting {
     /// Return as soon as the swarm has stored the change
     #[arg(short, long, overrides_with = "wait")]
     detach: bool,
-    /// Wait until the application runs, which is the default
+    /// Wait until the change is complete, which is the default
     #[arg(long, overrides_with = "detach", default_value = "true")]
     wait: bool,
     #[command(flatten)]

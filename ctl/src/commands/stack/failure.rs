@@ -44,6 +44,8 @@ impl Failure {
                 "the rollback is incomplete: repair the cause and run `swarmctl rollback {stack}`, \
                  or select a deployment of `swarmctl stack history {stack}` with --to"
             )
+        } else if operation == Operation::Start {
+            format!("the start is incomplete: {}", remedy(connection, stack).await)
         } else if self.is_rolled_back
             && let Ok(views) = all_services(connection, stack).await
         {
@@ -65,9 +67,37 @@ impl Failure {
             format!("the deployment is incomplete: {}", remedy(connection, stack).await)
         };
         let cause = format!("service {}: {}", self.service, self.error);
-        let errors = [cause, text].map(Error::Failed).into_iter();
+        let reason = if operation == Operation::Rollback {
+            None
+        } else {
+            held_by_data(connection, stack, plan).await
+        };
+        let errors = [cause].into_iter().chain(reason).chain([text]).map(Error::Failed);
         Error::Several(errors.chain(lockouts.into_iter().map(Error::Advice)).collect())
     }
+}
+
+/// Names the services that have not returned with their failed release because of their data.
+async fn held_by_data(connection: &Connection, stack: &str, plan: &ChangePlan) -> Option<String> {
+    let views =
+        tokio::time::timeout(STATE_TIMEOUT, all_services(connection, stack)).await.ok()?.ok()?;
+    let is_held = |service: &&Service| {
+        let spec = &service.spec;
+        let mut changed =
+            plan.objects.iter().filter(|object| object.effect == ObjectEffect::Update);
+        changed.any(|object| object.is_service() && object.name == spec.name)
+            && service.rollout().returns_with_release
+            && !service.may_return()
+            && !service.is_migration()
+            && service.trial.is_none()
+            && spec.task.writes_data()
+            && service.previous_spec.as_ref().is_some_and(|old| !old.is_same_release(spec))
+    };
+    let held = views.iter().map(|view| &view.service).filter(is_held);
+    let names = BTreeSet::from_iter(held.map(|service| service.spec.name.as_str()));
+    (!names.is_empty()).then(|| {
+        format!("not rolled back, because the release may have changed data: {}", list(&names))
+    })
 }
 
 /// The error for a wait that has only lost its manager. The swarm needs no client to continue.
@@ -181,7 +211,7 @@ async fn remedy(connection: &Connection, stack: &str) -> String {
     format!("{retry}, or return to the last one that worked with `swarmctl rollback {stack}`")
 }
 
-/// Each service rolls back by itself, so others among the `changed` ones can keep the new version.
+/// Some of the `changed` services can keep the new version, because of their settings or their data.
 fn after_rollback<'a>(
     remedy: &str,
     mut changed: BTreeSet<&'a str>,
@@ -190,10 +220,12 @@ fn after_rollback<'a>(
     let mut jobs = BTreeSet::new();
     for service in services {
         let name = service.spec.name.as_str();
-        if matches!(
-            service.update_state(),
-            Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
-        ) {
+        if service.present_deployment().is_automatic
+            || matches!(
+                service.update_state(),
+                Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
+            )
+        {
             changed.remove(name);
         } else if has_migrated(service)
             || (service.spec.mode.is_job() && service.spec.schedule.is_none())

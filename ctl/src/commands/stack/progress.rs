@@ -96,8 +96,12 @@ impl WaitFlags {
         let mut images = vec![];
         for ServiceView { service, .. } in all_services(connection, stack).await? {
             images.extend(service.spec.task.image_without_registry().cloned());
-            // A job with a schedule starts at its next time, and a skipped migration not at all.
-            if service.spec.schedule.is_some() || service.stage() == Stage::Skipped {
+            // A job with a schedule starts at its next time, and a skipped migration or a stopped
+            // service not at all.
+            if service.spec.schedule.is_some()
+                || service.stage() == Stage::Skipped
+                || service.is_turned_off
+            {
                 continue;
             }
             let service_operation = match effects.get(service.spec.name.as_str()) {

@@ -204,7 +204,7 @@ impl<'s> PresentOutcomes<'s> {
     /// to each restart or move of a task. All services must belong to the same stack.
     pub(crate) fn of(&self, service: &Service) -> Outcome {
         let stored = service.rollout().outcome;
-        if service.spec.schedule.is_some() {
+        if service.spec.schedule.is_some() || service.is_turned_off {
             return stored;
         }
         let stack = self.stack.get_or_init(|| {

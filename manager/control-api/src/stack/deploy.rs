@@ -11,7 +11,7 @@ use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, Servic
 
 use super::draft::Draft;
 use super::inputs::{Inputs, ServiceInput, UNKNOWN_FIELD, problem_of};
-use super::{rules, sequence, sources, stopped};
+use super::{defaults, rules, sequence, sources, stopped, switch};
 use crate::image::{forget_unused_logins, store_login};
 use crate::plan::fields;
 use crate::{Error, ObjectProblem, network, validate};
@@ -47,6 +47,8 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
     sources::plan(draft, inputs)?;
     super::sets::describe_new(draft);
     sequence::queue(draft);
+    switch::check_sequence(draft)?;
+    switch::warn_of_stopped(draft);
     draft.sort_changes(&inputs.positions);
     Ok(())
 }
@@ -136,6 +138,7 @@ fn deploy_service(
     });
     draft.changes.warnings.extend(warning.filter(|_| !inputs.may_lack_images));
     super::unnamed::schedule_backups(&mut spec);
+    defaults::select_orders(draft, &mut spec, stored.as_deref(), input.defaults);
     let known = old.map(validate::warnings).unwrap_or_default();
     let added = validate::warnings(&spec).into_iter().filter(|warning| !known.contains(warning));
     draft.changes.warnings.extend(added);
@@ -147,7 +150,8 @@ fn deploy_service(
         if let Some(json) = &input.credentials {
             store_login(inputs.vault.key()?, &mut service, &input.spec, json.clone())?;
         }
-        return draft.create(service.into());
+        service.is_turned_off = switch::is_turned_off(&draft.before, &draft.stack);
+        return draft.create(defaults::with_return(service, None, input.defaults).into());
     };
     draft.check_ownership(&stored.spec.labels)?;
     keep_schedule(&stored.spec, &mut spec);
@@ -179,7 +183,7 @@ fn deploy_service(
     if !changed.spec.task.is_same_work(&stored.spec.task) {
         draft.replaced_services.insert(stored.spec.name.clone());
     }
-    draft.update(changed.into())
+    draft.update(defaults::with_return(changed, Some(&stored), input.defaults).into())
 }
 
 /// Files only end a schedule if they empty or remove its label. So a schedule stays that a user has

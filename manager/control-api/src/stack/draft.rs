@@ -374,7 +374,8 @@ impl<'a> Draft<'a> {
                 || spec.routes().iter().any(|route| self.state.is_file_of(content_id, route))
         };
         let service = stack_services(&self.state, &self.stack).find(|service| {
-            service.spec.update_config.failure_action == FailureAction::Rollback
+            (service.spec.update_config.failure_action == FailureAction::Rollback
+                || service.may_return())
                 && matches!(service.phase(), Phase::Waiting | Phase::Rolling)
                 && service.fallback().is_some_and(uses)
         })?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use seal::{Plain, StoreKey};
 use store::Kind;
+use types::deployment::release::UpdateDefaults;
 use types::image::ImageName;
 use types::secret::ContentSpec;
 use types::stack::home::Survey;
@@ -51,6 +52,7 @@ pub(super) struct ServiceInput {
     pub(super) image: ImageChoice,
     /// Credentials to store with the service, as JSON.
     pub(super) credentials: Option<Plain>,
+    pub(super) defaults: UpdateDefaults,
 }
 
 impl Inputs {
@@ -83,7 +85,14 @@ impl Inputs {
         let mut services = vec![];
         for (spec, image) in specs.into_iter().zip(images.choices) {
             let credentials = api.credentials_to_store(&request, &spec)?;
-            services.push(ServiceInput { spec, image, credentials });
+            let has_defaults = spec.task.rules().returns_together();
+            let defaults = request.update_defaults.remove(&spec.name).filter(|_| has_defaults);
+            services.push(ServiceInput {
+                spec,
+                image,
+                credentials,
+                defaults: defaults.unwrap_or_default(),
+            });
         }
         let open_secret = |secret: StackContent| {
             let sealed = secret.data.as_ref();

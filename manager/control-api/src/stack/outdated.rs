@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use store::{Kind, State};
 use types::change_plan::ChangePlan;
 use types::deployer::BUILT_DOMAIN;
+use types::deployment::release::UpdateDefaults;
 use types::image::Reference;
 use types::image_tag::TagOrigin;
 use types::stack::STACK_IMAGE_LABEL;
@@ -167,15 +168,17 @@ fn followed_tag(state: &State, stack: &str, spec: &ServiceSpec) -> Option<Refere
 }
 
 fn with_latest_image(service: &Service, outdated: &[OutdatedImage]) -> ServiceInput {
+    let returns = service.rollout().returns_with_release;
+    let defaults = UpdateDefaults { returns, ..UpdateDefaults::default() };
     let mut spec = service.spec.clone();
     let found = outdated.iter().find(|image| {
         image.service.id == service.id
             && image.service.spec.task.container.image == spec.task.container.image
     });
     let Some(Ok(latest)) = found.map(|image| &image.latest) else {
-        return ServiceInput { spec, image: ImageChoice::Stored, credentials: None };
+        return ServiceInput { spec, image: ImageChoice::Stored, credentials: None, defaults };
     };
     // The plan adds the volumes of the new image, in the same order as for a spec from the files.
     Arc::make_mut(&mut spec.task).container.mounts.retain(|mount| !is_from_image(mount));
-    ServiceInput { spec, image: ImageChoice::Resolved(latest.clone()), credentials: None }
+    ServiceInput { spec, image: ImageChoice::Resolved(latest.clone()), credentials: None, defaults }
 }

@@ -13,9 +13,9 @@ use volumes::Volumes;
 
 use super::deploy::has_paused_update;
 use super::draft::{Draft, positions_of};
-use super::sequence;
 use super::stopped::is_stopped;
 use super::target::{RollbackGoal, Scope, lacks_data, select};
+use super::{sequence, switch};
 use crate::Error;
 use crate::backup::check_shared_volumes;
 use crate::content::ContentKind;
@@ -80,6 +80,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
         draft.changes.warnings.extend(added.map(|error| error.to_string()));
     }
     sequence::skip(draft);
+    switch::warn_of_stopped(draft);
     // A rollback without changes is not recorded, so a second one would not go further back.
     let has_removals = |own: &Exposure| own.removed_routes.len() + own.removed_ports.len() > 0;
     if draft.actions.is_empty() && exposures.values().any(has_removals) {
@@ -177,6 +178,7 @@ fn restore_service(
     let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
         let mut service = Service::new(id, protected);
+        service.is_turned_off = switch::is_turned_off(&draft.before, &draft.stack);
         service.job_status =
             spec.mode.is_job().then(|| JobStatus::new(spec.schedule.as_ref(), draft.now));
         restore_login(&draft.state, &mut service, spec, credentials)?;

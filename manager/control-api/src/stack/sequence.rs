@@ -99,13 +99,21 @@ fn queued(member: &Member<'_>, now: Timestamp) -> Option<Service> {
     // No other service waits for the end of this one any longer, so it may be a server.
     let has_lost_role = planned.is_migration() && !member.is_migration;
     let takes_part = must_repeat || has_lost_role || starts_tasks(member);
-    if !takes_part || planned.spec.schedule.is_some() {
+    if !takes_part {
         return None;
+    } else if planned.spec.schedule.is_some() {
+        // It waits for nothing, and only belongs to the release so that it can return with it.
+        let moment = member.before.moment(now);
+        return planned.may_return().then(|| planned.clone().queued(Stage::Free, moment));
     }
     let mut service = planned.clone();
     if must_repeat {
         service = service.repeated(now);
         service.rollout = Some(Rollout { outcome: Outcome::Unfinished, ..service.rollout() });
+    }
+    // A version that has worked, and is only restarted, no longer belongs to its earlier release.
+    if service.may_return() && service.fallback().is_none() {
+        service.rollout = Some(Rollout { may_return: false, ..service.rollout() });
     }
     let stage = if service.spec.depends_on.is_empty() { Stage::Free } else { Stage::Waiting };
     Some(with_role(service, member).queued(stage, member.before.moment(now)))

@@ -11,8 +11,11 @@ use template::task::TaskNode;
 use types::endpoint_table::{
     EarlyClients, NetworkSettings, Peer, ProtectedNode, Routing, ServiceEndpoint, TaskEndpoint,
 };
-use types::network::{DATA_PATH_PORT_DEFAULT, NetworkAttachment, PublishMode};
+use types::network::{
+    Affinity, DATA_PATH_PORT_DEFAULT, EndpointMode, NetworkAttachment, PublishMode,
+};
 use types::node::NodeDescription;
+use types::stack::STACK_LABEL;
 use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
@@ -239,7 +242,9 @@ pub(super) fn service_endpoint(
     id: ServiceId,
     own_networks: &BTreeSet<NetworkId>,
 ) -> Option<ServiceEndpoint> {
-    let service = state.service(id)?;
+    let Some(service) = state.service(id) else {
+        return removed_service_endpoint(state, id, own_networks);
+    };
     let endpoint = &service.endpoint;
     let all_ips = endpoint.virtual_ips.iter().copied();
     let virtual_ips: Vec<_> = all_ips.filter(|vip| own_networks.contains(&vip.network)).collect();
@@ -267,6 +272,43 @@ pub(super) fn service_endpoint(
             .flat_map(|kept| kept.addresses.iter().map(|address| (kept.network, address.addr())))
             .collect(),
         aliases: aliases_by_network
+            .into_iter()
+            .flat_map(|(network, names)| names.iter().map(move |name| (network, name.clone())))
+            .collect(),
+    })
+}
+
+/// Whether a task still serves although its service may be removed: that of a stack waits until the
+/// tasks that depend on it have ended.
+pub(super) fn may_outlast_service(task: &Task) -> bool {
+    task.is_healthy()
+        && task.is_runnable()
+        && !task.is_local()
+        && task.spec.container.labels.contains_key(STACK_LABEL)
+}
+
+/// The names of a removed service keep leading to the tasks that outlast it.
+fn removed_service_endpoint(
+    state: &State,
+    id: ServiceId,
+    own_networks: &BTreeSet<NetworkId>,
+) -> Option<ServiceEndpoint> {
+    let task = state.tasks_of_service(id).find(|task| may_outlast_service(task))?;
+    let networks = Vec::from_iter(task.spec.networks.iter().filter_map(|attachment| {
+        let network = attachment.target.id().filter(|id| own_networks.contains(id))?;
+        Some((network, &attachment.aliases))
+    }));
+    (!networks.is_empty()).then(|| ServiceEndpoint {
+        service: id,
+        name: task.service_name.clone(),
+        mode: EndpointMode::Dnsrr,
+        affinity: Affinity::default(),
+        routing: Routing::default(),
+        candidate_share: 0,
+        ports: vec![],
+        virtual_ips: vec![],
+        own_addresses: vec![],
+        aliases: networks
             .into_iter()
             .flat_map(|(network, names)| names.iter().map(move |name| (network, name.clone())))
             .collect(),

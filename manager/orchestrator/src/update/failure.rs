@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use store::State;
-use types::deployment::{Deployment, Effect, Event, Outcome, Working};
+use types::deployment::{Deployment, Effect, Event, Outcome, Stage, Working};
 use types::route::Route;
 use types::secret::ContentId;
 use types::update::{FailureAction, UpdateCause, UpdateState, UpdateStatus};
-use types::{Service, ServiceSpec};
+use types::{Service, ServiceSpec, Timestamp};
 
-use crate::held::has_started_with_data;
+use crate::held::may_have_changed_data;
 use crate::service_context::ServiceContext;
 use crate::service_plan::ServicePlan;
 
@@ -36,7 +36,7 @@ pub(crate) fn fail_because(
         // The failed version may have migrated data. New slots then do not get the previous one.
         let mut tasks = context.state.tasks_of_service(service.id);
         rollout.has_touched_data |= context.working == Working::Previous
-            && tasks.any(|task| has_started_with_data(task) && task.spec == service.spec.task);
+            && tasks.any(|task| may_have_changed_data(task) && task.spec == service.spec.task);
     }
     plan.service = Some(service);
 }
@@ -55,24 +55,29 @@ pub(crate) fn automatic_rollback(
     if !rolls_back {
         return Ok(None);
     }
-    let mut previous = usable_previous(context.state, service)?;
-    let exposure = context.state.exposure_after_rollback(&[service], &[&previous]).remove(0);
-    exposure.apply_to(&mut previous);
-    Ok(Some(after_rollback(context, previous, cause)))
+    returned(context.state, service, cause, context.now).map(Some)
 }
 
 /// The service after an automatic rollback. The rollback is a deployment of its own, so that the
-/// history shows the deployment that failed.
-fn after_rollback(
-    context: &ServiceContext<'_>,
-    previous: ServiceSpec,
+/// history shows the deployment that failed. The error is that of [`usable_previous`].
+pub(crate) fn returned(
+    state: &State,
+    present: &Service,
     cause: UpdateCause,
-) -> Service {
+    now: Timestamp,
+) -> Result<Service, String> {
+    let mut previous = usable_previous(state, present)?;
+    let exposure = state.exposure_after_rollback(&[present], &[&previous]).remove(0);
+    exposure.apply_to(&mut previous);
     // `previous` may have been adjusted, and must still count as the previous spec.
-    let failed = Service { previous_spec: Some(previous.clone()), ..context.service.clone() };
-    let mut service = failed.rolled_back(previous, context.now);
+    let failed = Service { previous_spec: Some(previous.clone()), ..present.clone() };
+    let mut service = failed.rolled_back(previous, now);
     // As in Docker, no rollback returns to the spec that has failed.
     service.previous_spec = None;
+    // It stays in its release, whose other services thus learn of the failure.
+    if present.spec.task.rules().returns_together() {
+        service = service.queued(Stage::Free, present.rollout().queued());
+    }
     if let Some(status) = &mut service.update_status {
         *status = status.with_state(status.state, Some(cause));
     }
@@ -80,8 +85,8 @@ fn after_rollback(
     if service.deployment != failed.deployment {
         service.deployment = Some(Deployment {
             number: failed.present_deployment().number + 1,
-            created_at: context.now,
-            created_index: context.state.version().index,
+            created_at: now,
+            created_index: state.version().index,
             // The number 0 means that the deployment of the previous spec is unknown.
             restores: Some(failed.rollout().previous_number).filter(|number| *number > 0),
             is_automatic: true,
@@ -89,7 +94,7 @@ fn after_rollback(
             ..Deployment::default()
         });
     }
-    service
+    Ok(service)
 }
 
 /// The previous spec of a service, for a rollback. Where its routes, ports or placement are no

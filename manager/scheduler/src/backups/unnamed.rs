@@ -24,7 +24,7 @@ fn written(state: &State, service: &Service) -> BTreeSet<(String, NodeId)> {
         let names = mounts().filter_map(|mount| fixed_name(mount, task)).chain(paths.clone());
         data.extend(names.filter_map(|name| Some((name, task.node_id?))));
     }
-    if spec.mode.replicas() == Some(0) {
+    if service.is_meant_to_rest() {
         let stored = Volumes::new(state).data_of(service).into_iter();
         data.extend(stored.filter(|(name, _)| mounts().any(|mount| mount.source == *name)));
     }

@@ -90,7 +90,7 @@ fn deployers_call_only_rpcs_that_confine_them() {
         GetStackRules GetTask ListDeployments ListNodes ListOutdatedImages ListProcesses ListRoutes \
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob Save ServiceLogs StageFiles UpdateService Wait \
-        WatchService WatchStack AdvanceSave \
+        WatchService WatchStack AdvanceSave StopStack StartStack \
         ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash StopAnyway";
     assert_eq!(methods, expected.split(' ').collect());
 }

@@ -1,11 +1,13 @@
 //! `swarmctl deploy` sends the files of a project, and keeps the data beside them.
 
 mod docker;
+mod failures;
 mod private;
 mod questions;
 mod saving;
 mod slow;
 mod sources;
+mod stops;
 mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};

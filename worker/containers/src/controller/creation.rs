@@ -129,6 +129,9 @@ impl Inner {
         let sandbox = preparation.sandbox.take();
         *self.observed.lock() = Observed {
             regular_check_after: None,
+            healthy_after: None,
+            written_paths: super::data::written_paths(&preparation.plan.spec),
+            has_kept_data: false,
             container: Some(container),
             exit: None,
             has_missed_exit: false,

@@ -53,7 +53,7 @@ pub fn with_restarts(counts: String, crashes: u64) -> String {
     if crashes == 0 { counts } else { format!("{counts} ({})", human::count(crashes, "restart")) }
 }
 
-/// What takes the place of the numbers of tasks after `stack stop`.
+/// The text that takes the place of the numbers of tasks after `stack stop`.
 pub const STOPPED: &str = "stopped";
 
 /// The running tasks of a canary or blue-green update, such as `4 stable, 1 candidate`.

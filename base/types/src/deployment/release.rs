@@ -19,7 +19,7 @@ use crate::network::PublishMode;
 use crate::node::resources::Resources;
 use crate::{Service, ServiceSpec, Timestamp};
 
-/// What the files of a stack leave to the managers in the updates of a service.
+/// The settings of a service's updates that the files of its stack leave to the managers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UpdateDefaults {
     /// They have no failure action, or `rollback`.

@@ -391,6 +391,13 @@ fn origin(
         Verdict::Failed(cause) => Some((at, cause)),
         Verdict::Monitored => None,
         _ if other.service.update_state() == Some(UpdateState::RollbackStarted) => None,
+        // A rollback does not await a task of the working version that has begun to start before it.
+        Verdict::Progressing
+            if other.service.update_state() == Some(UpdateState::RollbackCompleted)
+                && other.service.spec.task.rules().returns_together() =>
+        {
+            None
+        }
         // The sequence has given up on a migration that is still being restarted.
         Verdict::Progressing if other.failures().next().is_some() => Some((at, Cause::Crashing)),
         _ => Some((position, own_cause)),

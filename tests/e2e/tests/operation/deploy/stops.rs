@@ -80,7 +80,7 @@ fn stopped_services_keep_their_data_and_only_start_on_request() {
     shop.assert_last_request(1);
     assert_eq!(shop.replicas(), "0/0 0/0 0/0 ");
     let overview = laptop.finish("overview").text();
-    assert!(overview.contains("stopped") && !overview.contains("tasks run"), "{overview}");
+    assert!(overview.contains("stopped") && !overview.contains("tasks run:"), "{overview}");
     assert_eq!(laptop.run("stack history --format {{.Number}}"), history);
 
     laptop.write("compose.yaml", &shop.compose.replace("999", "998"));

@@ -260,7 +260,7 @@ move_album_off() { [ "$(node_of_album)" != "$1" ] || move_album "$(other_than "$
 # What the test looks at after each step. Jobs come and go, except that a repetition runs no migration.
 tasks() { swarmctl service ls -q | xargs swarmctl service ps --format '{{.ID}} {{.Name}}' "$@" | sed 's/ *\\_//; s/\..*//'; }
 all_tasks() { tasks | grep -v forum_report; }
-running_tasks() { tasks --filter desired-state=running | grep -Ev 'forum_report|forum_migrate|-run-'; }
+running_tasks() { tasks --filter desired-state=running | sed -E '/forum_report|forum_migrate|-run-/d'; }
 check_services() { ! swarmctl service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}' | grep -E ' replicated 0/' >&2; }
 last_result() { swarmctl stack history --format '{{.Result}}' forum | tail -1; }
 login() { printf anna:password-%s "$1" | base64; }

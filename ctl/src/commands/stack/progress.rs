@@ -11,8 +11,8 @@ use ctl_client::error::Error;
 use ctl_client::flags::wait_timeout::WaitTimeout;
 use proto::convert::ServiceView;
 use types::change_plan::ObjectEffect;
-use types::deployment::Stage;
 use types::deployment::verdict::{Cause, Goal, Verdict};
+use types::deployment::{Outcome, Stage};
 use types::{ChangePlan, Service};
 
 use self::board::{Board, SERVICES_SHOWN_MAX};
@@ -102,6 +102,11 @@ impl WaitFlags {
                 || service.stage() == Stage::Skipped
                 || service.is_turned_off
             {
+                continue;
+            }
+            // A start does not repeat a migration that has failed in an earlier deployment.
+            let has_failed = service.is_migration() && service.rollout().outcome == Outcome::Failed;
+            if operation == Operation::Start && has_failed {
                 continue;
             }
             let service_operation = match effects.get(service.spec.name.as_str()) {

@@ -131,6 +131,10 @@ struct Arguments {
     #[arg(long)]
     no_firewall_integration: bool,
 
+    /// Open published ports to everyone, whatever the firewall of this machine allows, as Docker does
+    #[arg(long)]
+    ports_bypass_firewall: bool,
+
     /// Address at which containers on the default bridge publish ports that have none [default: all]
     #[arg(long, value_name = "IP")]
     ip: Option<std::net::IpAddr>,
@@ -397,6 +401,11 @@ impl Arguments {
                     worker::FirewallIntegration::Off
                 } else {
                     worker::FirewallIntegration::On
+                },
+                port_access: if self.ports_bypass_firewall {
+                    worker::PortAccess::Everyone
+                } else {
+                    worker::PortAccess::AsFirewallAllows
                 },
                 bridge_defaults: worker::BridgeDefaults {
                     address: self.ip.filter(|address| !address.is_unspecified()),

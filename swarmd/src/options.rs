@@ -98,6 +98,8 @@ pub enum EngineChoice {
         wireguard: Wireguard,
         /// Whether the daemon adds its interfaces to the firewall of the host.
         firewall: worker::FirewallIntegration,
+        /// Whether published ports obey that firewall.
+        port_access: worker::PortAccess,
         /// Default address and options of local bridge networks.
         bridge_defaults: worker::BridgeDefaults,
         /// Generic resources of the node, such as GPUs.
@@ -142,6 +144,7 @@ impl EngineChoice {
                 key_period,
                 wireguard,
                 firewall,
+                port_access,
                 bridge_defaults,
                 resources,
                 log_driver,
@@ -157,6 +160,7 @@ impl EngineChoice {
                 volumes: volumes.clone(),
                 wireguard,
                 firewall,
+                port_access,
                 bridge_defaults,
                 engine_labels,
                 resources,

@@ -71,6 +71,7 @@ pub struct EngineOptions {
     /// The implementation that encrypts networks.
     pub wireguard: Wireguard,
     pub firewall: network_services::FirewallIntegration,
+    pub port_access: network_services::PortAccess,
     pub bridge_defaults: network_services::BridgeDefaults,
     pub engine_labels: Labels,
     /// Generic resources of the node, such as GPUs.
@@ -105,6 +106,7 @@ impl Engine {
             key_timing: options.key_timing,
             wireguard: options.wireguard,
             firewall: options.firewall,
+            port_access: options.port_access,
             bridge_defaults: options.bridge_defaults,
             events: options.events.clone(),
         };

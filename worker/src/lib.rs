@@ -45,8 +45,8 @@ pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;
 pub use moves::VolumeMoves;
 pub use network_services::{
-    AddressWatch, BridgeDefaults, Callers, FirewallIntegration, KeyTiming, Wireguard, closed_ports,
-    machine_addresses, machine_subnets,
+    AddressWatch, BridgeDefaults, Callers, FirewallIntegration, KeyTiming, PortAccess, Wireguard,
+    closed_ports, machine_addresses, machine_subnets,
 };
 pub use registry;
 pub use runtime::ProgramSource;

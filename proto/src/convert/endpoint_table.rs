@@ -35,6 +35,7 @@ messages! {
     }
     required NetworkSettings = dispatcher::NetworkSettings {
         index, data_path_port, wireguard_port, gossip_keys, proxy, is_mesh, protected_nodes,
+        obeys_firewall,
     }
     required ProtectedNode = dispatcher::ProtectedNode { index, addresses, host_ports, proxy }
 }

@@ -185,6 +185,7 @@
     ("/swarm.local.v1.LocalNetworks/Prune", is_valid::<packages::swarm::local::v1::PruneNetworksRequest>),
     ("/swarm.local.v1.LocalNetworks/ConnectNetwork", is_valid::<packages::swarm::local::v1::ConnectNetworkRequest>),
     ("/swarm.local.v1.LocalNetworks/DisconnectNetwork", is_valid::<packages::swarm::local::v1::DisconnectNetworkRequest>),
+    ("/swarm.local.v1.LocalNetworks/FindClosedPorts", is_valid::<packages::swarm::local::v1::FindClosedPortsRequest>),
     ("/swarm.dispatcher.v1.Dispatcher/Session", is_valid::<packages::swarm::dispatcher::v1::AgentMessage>),
     ("/swarm.dispatcher.v1.Dispatcher/PermitContainer", is_valid::<packages::swarm::dispatcher::v1::PermitContainerRequest>),
     ("/swarm.images.v1.ImageTransfer/GetImage", is_valid::<packages::swarm::images::v1::GetImageRequest>),

@@ -225,6 +225,7 @@ pub mod local_networks {
     pub const PRUNE: Rpc<swarm::local::v1::PruneNetworksRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/Prune");
     pub const CONNECT_NETWORK: Rpc<swarm::local::v1::ConnectNetworkRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/ConnectNetwork");
     pub const DISCONNECT_NETWORK: Rpc<swarm::local::v1::DisconnectNetworkRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/DisconnectNetwork");
+    pub const FIND_CLOSED_PORTS: Rpc<swarm::local::v1::FindClosedPortsRequest> = Rpc::new("/swarm.local.v1.LocalNetworks/FindClosedPorts");
 }
 pub mod dispatcher {
     use crate::{packages::*, rpc::Rpc};

@@ -689,6 +689,9 @@ pub struct NetworkSettings {
     /// UDP port of WireGuard. Absent means 51820.
     #[prost(uint32, optional, tag = "240")]
     pub wireguard_port: ::core::option::Option<u32>,
+    /// Whether published ports obey the firewall of the host.
+    #[prost(bool, tag = "250")]
+    pub obeys_firewall: bool,
 }
 /// The addresses of a node, and the ports that stay open there besides those in ingress mode.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -445,6 +445,17 @@ pub struct PruneNetworksResponse {
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindClosedPortsRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub ports: ::prost::alloc::vec::Vec<super::super::objects::v1::PublishedPort>,
+}
+/// The sentence is absent if all ports seem open.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindClosedPortsResponse {
+    #[prost(string, optional, tag = "1")]
+    pub advice: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectNetworkRequest {
     #[prost(string, tag = "1")]
     pub container: ::prost::alloc::string::String,
@@ -852,6 +863,16 @@ pub mod local_networks_client {
                     Requests::single(Box::new(request)),
                 )
         }
+        pub fn find_closed_ports(
+            &self,
+            request: FindClosedPortsRequest,
+        ) -> Call<FindClosedPortsResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/FindClosedPorts",
+                    Requests::single(Box::new(request)),
+                )
+        }
     }
 }
 pub mod local_networks_server {
@@ -889,6 +910,11 @@ pub mod local_networks_server {
             &self,
             request: Request<DisconnectNetworkRequest>,
         ) -> Result<Response<DisconnectNetworkResponse>, Status>;
+        /// Says which published ports the firewall of this machine seems to close, and how to open them.
+        async fn find_closed_ports(
+            &self,
+            request: Request<FindClosedPortsRequest>,
+        ) -> Result<Response<FindClosedPortsResponse>, Status>;
     }
     pub type LocalNetworksServer = Server<dyn LocalNetworks>;
     impl LocalNetworksServer {
@@ -917,6 +943,9 @@ pub mod local_networks_server {
                 }
                 "/swarm.local.v1.LocalNetworks/DisconnectNetwork" => {
                     call.single(self, Self::disconnect_network, one)
+                }
+                "/swarm.local.v1.LocalNetworks/FindClosedPorts" => {
+                    call.single(self, Self::find_closed_ports, one)
                 }
                 _ => Incoming::unimplemented(),
             }

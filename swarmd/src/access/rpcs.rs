@@ -228,6 +228,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
             request.spec.unwrap_or_default().name
         }),
         unrecorded(local_networks::LIST, ANY_NODE),
+        unrecorded(local_networks::FIND_CLOSED_PORTS, ANY_NODE),
         named(local_networks::REMOVE, LOCAL, Network, |request| request.key),
         named(local_networks::PRUNE, ANY_NODE, Network, |request| request.filters.join(" ")),
         named_pair(local_networks::CONNECT_NETWORK, LOCAL, Network, |request| {

@@ -147,6 +147,7 @@ fn network_view() -> Result<NetworkInputs> {
             data_path_port: 4789, // The standard port of VXLAN.
             proxy: None,
             is_mesh: false,
+            obeys_firewall: true,
             wireguard_port: None,
             protected_nodes: vec![],
             gossip_keys: Vec::new(),

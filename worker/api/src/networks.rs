@@ -6,6 +6,7 @@ use std::sync::Arc;
 pub use network_services::{LocalEndpoint, LocalNetwork};
 use types::filter::Filter;
 use types::local::NetworkEndpoint;
+use types::network::PublishedPort;
 use types::network::predefined::canonical_key;
 use types::{NetworkId, NetworkSpec};
 
@@ -59,6 +60,14 @@ impl Networks {
     /// Removes the unused networks that match the filters, and returns their names.
     pub async fn prune(&self, filters: &[Filter]) -> Result<Vec<String>, Error> {
         Ok(self.parts()?.networks.prune_networks(filters).await?)
+    }
+
+    /// Names those of the ports that the firewall seems to close, with the command that opens them.
+    pub async fn advise_on_ports(
+        &self,
+        ports: Vec<PublishedPort>,
+    ) -> Result<Option<String>, Error> {
+        Ok(self.parts()?.networks.advise_on_ports(ports).await)
     }
 
     /// Connects a local container, one without a service, to a network of this machine or the

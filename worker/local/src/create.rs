@@ -78,6 +78,8 @@ impl LocalContainers {
         let mut warnings = warnings(&container.spec);
         warnings
             .extend(written_volumes(&container.spec).filter_map(|mount| self.owner_warning(mount)));
+        let networks = self.shared.executor.networks();
+        warnings.extend(networks.advise_on_ports(container.spec.ports.clone()).await);
         let discarded = self.discard_unsupported(&mut container).await?;
         warnings.extend(discarded.iter().map(|limit| format!("{limit}: the limit is discarded")));
         let name = self.reserve_name(name, id)?;

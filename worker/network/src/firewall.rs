@@ -6,9 +6,11 @@
 //! with the firewall's own program. The kernel reports each change of the firewall's table, so the
 //! interfaces return after `ufw reload`, for example.
 //!
-//! The daemon never opens ports of the host: [`closed_ports`] only reports closed ones.
+//! The daemon never opens ports of the host: [`closed_ports`] only reports closed ones. The [`gate`]
+//! makes published ports obey the same rules.
 
 mod firewalld;
+pub(crate) mod gate;
 mod iptables;
 
 use std::collections::BTreeSet;
@@ -21,6 +23,7 @@ use tokio::sync::watch;
 use types::finding::{Check, Finding};
 use types::host_check::Firewall;
 
+pub use self::gate::PortAccess;
 use crate::state::LINK_PREFIX;
 
 /// Limits of the pause before a check. A firewall is loaded in many steps, and each one triggers a

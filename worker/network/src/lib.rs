@@ -19,6 +19,7 @@
 //! operations anyway.
 
 mod block_policy;
+mod bpf_programs;
 mod changes;
 mod command;
 mod container_side;
@@ -77,7 +78,7 @@ pub use driver_options::{
 };
 pub use error::Error;
 pub use filter::NAMES_PORT;
-pub use firewall::{Callers, FirewallIntegration, closed_ports, forwarding_findings};
+pub use firewall::{Callers, FirewallIntegration, PortAccess, closed_ports, forwarding_findings};
 pub use inputs::{DEFAULT_BRIDGE, NetworkInputs};
 pub use interface_options::{InterfaceOptions, is_interface_name};
 pub use listeners::{listening, program_on_tcp_port, programs_on_node_ports};

@@ -27,6 +27,7 @@ use types::network::Mac;
 use crate::socket::{NO_FLAGS, Request};
 use crate::state::{BridgePort, LinkKind, LinkName};
 
+pub(crate) mod classifier;
 mod return_path;
 mod reverse_path;
 

@@ -11,7 +11,8 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, eventfd};
 use tokio::sync::{mpsc, oneshot, watch};
-use types::network::NetworkAttachment;
+use types::finding::Finding;
+use types::network::{NetworkAttachment, PublishedPort};
 use types::{Network, NetworkId, TaskId};
 
 use crate::command::{AttachmentChange, Command, Reply};
@@ -248,6 +249,13 @@ impl NetworkHandle {
     /// Schedules an immediate repair, for example for a new device, and does not wait for it.
     pub async fn reconcile_now(&self) -> Result<(), Error> {
         self.call(|reply| Command::ReconcileNow { reply }).await
+    }
+
+    /// Reports those of the published ports that the firewall of the host seems to close. Blocks.
+    #[must_use]
+    pub fn closed_ports(&self, ports: &[PublishedPort]) -> Option<Finding> {
+        let state = *self.shared.published.gate.borrow();
+        state.finding(ports)
     }
 
     pub fn counts(&self) -> Counts {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::firewall::FirewallIntegration;
+use crate::firewall::{FirewallIntegration, PortAccess};
 use crate::wireguard::Wireguard;
 
 /// Options of a [`crate::NetworkHandle`].
@@ -15,6 +15,7 @@ pub struct Options {
     pub wireguard: Wireguard,
     /// Whether the daemon may change the firewall of the host, such as ufw.
     pub firewall: FirewallIntegration,
+    pub port_access: PortAccess,
     /// Whether replies of published ports use the netfilter egress hook if the kernel has it. Tests
     /// switch it off to get the detour through the loopback interface that older kernels need.
     pub uses_egress_hook: bool,
@@ -31,6 +32,7 @@ impl Options {
             state_dir,
             wireguard: Wireguard::UserSpace,
             firewall: FirewallIntegration::On,
+            port_access: PortAccess::default(),
             uses_egress_hook: true,
             pass_period: Duration::from_secs(30),
             pass_delay: Duration::from_millis(500),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use types::TaskId;
 
+use crate::firewall::gate::GateState;
 use crate::machine_subnets::MachineSubnets;
 use crate::network_files::NodeOnlyNetworks;
 use crate::sandbox::Sandbox;
@@ -22,6 +23,7 @@ pub(crate) struct StateSenders {
     /// Networks that belong to this node only, and not to the swarm.
     pub(crate) networks: watch::Sender<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Sender<Arc<RunningSandboxes>>,
+    pub(crate) gate: watch::Sender<GateState>,
 }
 
 /// The receivers, which [`crate::NetworkHandle`] owns.
@@ -31,6 +33,7 @@ pub(crate) struct StateReceivers {
     pub(crate) machine: watch::Receiver<MachineSubnets>,
     pub(crate) networks: watch::Receiver<Arc<NodeOnlyNetworks>>,
     pub(crate) sandboxes: watch::Receiver<Arc<RunningSandboxes>>,
+    pub(crate) gate: watch::Receiver<GateState>,
 }
 
 impl StateSenders {
@@ -40,12 +43,14 @@ impl StateSenders {
             machine: watch::Sender::default(),
             networks: watch::Sender::default(),
             sandboxes: watch::Sender::default(),
+            gate: watch::Sender::default(),
         };
         let receivers = StateReceivers {
             tunnels: senders.tunnels.subscribe(),
             machine: senders.machine.subscribe(),
             networks: senders.networks.subscribe(),
             sandboxes: senders.sandboxes.subscribe(),
+            gate: senders.gate.subscribe(),
         };
         (senders, receivers)
     }

@@ -36,6 +36,7 @@ use crate::counters::Counters;
 use crate::desired::{NodeContext, desired};
 use crate::encrypted::{desired_tunnels, encrypted_networks};
 use crate::firewall::Admission;
+use crate::firewall::gate::Gate;
 use crate::host_policy::host_policy;
 use crate::inputs::NetworkInputs;
 use crate::machine::FailedChange;
@@ -125,7 +126,8 @@ impl Reconciler {
         let machine = observed.machine.with_node_only_bridges(networks);
         published.machine.send_replace(machine);
         published.networks.send_replace(networks.clone().into());
-        let balancing = LoadBalancing::new(&reservations.records, options.uses_egress_hook);
+        let gate = Gate::new(options.port_access, published.gate.clone());
+        let balancing = LoadBalancing::new(&reservations.records, options.uses_egress_hook, gate);
         let tunnels = published.tunnels.clone();
         // Subscribes before the admission starts, so that no change of the firewall is missed.
         let nft_notifications = nft::Removals::open_here().map_err(Error::filter)?;
@@ -272,7 +274,7 @@ impl Reconciler {
         if notified.is_firewall_changed {
             self.firewall_admission.check();
             let has_started_or_stopped = self.filter.firewalld.refresh();
-            if has_started_or_stopped {
+            if has_started_or_stopped || self.filter.balancing.gate.has_failed() {
                 self.schedule.pass_soon();
             }
         }

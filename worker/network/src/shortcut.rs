@@ -12,32 +12,23 @@
 //! bridge, 0.0.0.0, destination MAC     port, with the bit `TO_PEER` for a container
 //! ```
 
-mod program;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
-use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_REPLACE};
-use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::tc::{TcAttribute, TcHandle, TcOption};
+use netlink_packet_route::tc::TcHandle;
 use types::network::Mac;
 
-use self::program::TO_PEER;
-use crate::message;
-use crate::socket::{Request, Socket};
+use crate::bpf_programs::{self, TO_PEER};
+use crate::message::classifier::{self, Position};
+use crate::socket::Socket;
 use crate::state::{KernelState, LinkKind, LinkName};
 
 /// Each endpoint has two entries. Those beyond the limit use the bridge.
 const ENTRIES_MAX: u32 = 32_768;
-/// The priority 1 in the upper half, and the protocol IPv4 in network byte order in the lower half.
-/// Frames with a VLAN tag have another protocol.
-const FILTER_INFO: u32 = (1 << 16) | 0x0800_u16.to_be() as u32;
-/// Options of the filter, from `linux/pkt_cls.h`.
-const TCA_BPF_FD: u16 = 6;
-const TCA_BPF_FLAGS: u16 = 8;
-const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
+/// Frames with a VLAN tag have another protocol than IPv4.
+const FILTER: Position = Position { hook: TcHandle::MIN_INGRESS, priority: 1, protocol: 0x0800 };
 
 /// Before this version of Linux, frames that skip a veth are missing in the container's statistics.
 const TO_PEER_SINCE: (u32, u32) = (6, 7);
@@ -93,11 +84,11 @@ impl Loaded {
     fn new() -> io::Result<Self> {
         let table = bpf::Map::hash::<Key>(ENTRIES_MAX)?;
         let slot = bpf::Map::for_one_program()?;
-        let forwarding = bpf::load_classifier(&program::forward(&table))?;
+        let forwarding = bpf::load_classifier(&bpf_programs::forward(&table))?;
         slot.insert(&0_u32.to_ne_bytes(), forwarding.as_raw_fd().cast_unsigned())?;
         Ok(Self {
             table,
-            entry_point: bpf::load_classifier(&program::jump_to(&slot))?,
+            entry_point: bpf::load_classifier(&bpf_programs::jump_to(&slot))?,
             _slot: slot,
             socket: Socket::open()?,
             entries: Entries::new(),
@@ -114,27 +105,13 @@ impl Loaded {
         {
             self.table.insert(key, *value)?;
         }
+        let added = ports.difference(&self.ports);
         let requests: Vec<_> =
-            ports.difference(&self.ports).flat_map(|port| self.attach(*port)).collect();
+            added.flat_map(|port| classifier::attach(*port, FILTER, &self.entry_point)).collect();
         // A port without the program only uses the bridge, so rejected requests are ignored.
         self.socket.execute(&requests)?;
         (self.entries, self.ports) = (entries, ports);
         Ok(())
-    }
-
-    /// Adds the program to a port, or replaces that of an earlier process.
-    fn attach(&self, port: u32) -> [Request; 2] {
-        let hook = TcHandle { minor: TcHandle::MIN_INGRESS, ..TcHandle::CLSACT };
-        let mut filter = message::traffic_control(port, hook, "bpf");
-        filter.header.info = FILTER_INFO;
-        filter.header.handle.minor = 1;
-        let program = self.entry_point.as_raw_fd().cast_unsigned();
-        let options = [(TCA_BPF_FD, program), (TCA_BPF_FLAGS, TCA_BPF_FLAG_ACT_DIRECT)].map(
-            |(kind, value)| TcOption::Other(DefaultNla::new(kind, value.to_ne_bytes().into())),
-        );
-        filter.attributes.push(TcAttribute::Options(options.into()));
-        let message = RouteNetlinkMessage::NewTrafficFilter(filter);
-        [message::add_filter_hooks(port), Request { message, flags: NLM_F_CREATE | NLM_F_REPLACE }]
     }
 }
 

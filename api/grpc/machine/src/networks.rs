@@ -3,6 +3,7 @@
 use proto::local as wire;
 use proto::local::local_networks_server::LocalNetworks;
 use types::local::NetworkEndpoint;
+use types::network::PublishedPort;
 use types::{NetworkId, NetworkSpec};
 use worker_api::containers::{container_id, endpoint_id};
 use worker_api::networks::{LocalEndpoint, LocalNetwork, Networks};
@@ -23,6 +24,7 @@ service! {
         prune(wire::PruneNetworksRequest) -> wire::PruneNetworksResponse;
         connect_network(wire::ConnectNetworkRequest) -> wire::ConnectNetworkResponse;
         disconnect_network(wire::DisconnectNetworkRequest) -> wire::DisconnectNetworkResponse;
+        find_closed_ports(wire::FindClosedPortsRequest) -> wire::FindClosedPortsResponse;
     }
 }
 
@@ -55,6 +57,15 @@ async fn prune(
 ) -> Reply<wire::PruneNetworksResponse> {
     let names = api.prune(&parse_filters(&request.filters)?).await.map_err(status::of)?;
     Ok(wire::PruneNetworksResponse { names })
+}
+
+async fn find_closed_ports(
+    api: &Networks,
+    request: wire::FindClosedPortsRequest,
+) -> Reply<wire::FindClosedPortsResponse> {
+    let ports = request.ports.into_iter().map(PublishedPort::try_from).collect::<Result<_, _>>();
+    let advice = api.advise_on_ports(ports.map_err(status::invalid_request)?).await;
+    Ok(wire::FindClosedPortsResponse { advice: advice.map_err(status::of)? })
 }
 
 async fn connect_network(

@@ -145,6 +145,9 @@ pub struct NetworkSettings {
     pub proxy: Option<ProxySettings>,
     /// See [`crate::cluster::ClusterNetworkSpec::mesh`].
     pub is_mesh: bool,
+    /// Whether published ports obey the firewall of the host. In an upgraded swarm, they only do once
+    /// it [is settled](crate::Cluster::is_settled).
+    pub obeys_firewall: bool,
     /// All nodes, including this one, while it may have containers that [must not reach
     /// them](crate::blocked). Otherwise it is empty.
     pub protected_nodes: Vec<ProtectedNode>,

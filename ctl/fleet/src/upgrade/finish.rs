@@ -3,7 +3,7 @@
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{FinishUpgradeRequest, ListBackupsRequest};
+use proto::control::{FinishUpgradeRequest, ListBackupsRequest, ListServicesRequest};
 
 use super::Upgrade;
 
@@ -17,6 +17,7 @@ pub(super) async fn run(flags: &Upgrade, connection: &Connection) -> Result<(), 
         output::line("All that services write will be saved every hour, also without a label:")?;
         ctl_client::unnamed_data::print(connection).await?;
     }
+    print_ports(connection).await?;
     if flags.plan {
         return Ok(());
     }
@@ -26,4 +27,24 @@ pub(super) async fn run(flags: &Upgrade, connection: &Connection) -> Result<(), 
     }
     connection.control().finish_upgrade(FinishUpgradeRequest {}).await?;
     Ok(output::line("The upgrade is finished.")?)
+}
+
+/// Lists the published ports, some of which may only work because they bypass a firewall.
+async fn print_ports(connection: &Connection) -> Result<(), Error> {
+    let list = connection.control().list_services(ListServicesRequest::default()).await?;
+    let mut lines = vec![];
+    for view in list.into_views()? {
+        let ports = view.service.endpoint.ports.iter();
+        let public = ports.filter(|port| port.host_ip.is_none_or(|address| !address.is_loopback()));
+        let numbers =
+            Vec::from_iter(public.map(|port| format!("{}/{}", port.published_port, port.protocol)));
+        if !numbers.is_empty() {
+            lines.push(format!("  {}: {}", view.service.spec.name, numbers.join(", ")));
+        }
+    }
+    output::line(
+        "Published ports will obey the firewall of each node, also those of local containers. Allow \
+         those that visitors need.",
+    )?;
+    Ok(lines.into_iter().try_for_each(output::line)?)
 }

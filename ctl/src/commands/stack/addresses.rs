@@ -2,20 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
+use futures::future::join_all;
 use proto::control::ListTasksRequest;
+use proto::local::FindClosedPortsRequest;
 use types::network::{Protocol, PublishMode, PublishedPort};
 use types::node::{NodeState, is_public};
 use types::route::RouteList;
-use types::{Node, Service, Task, TaskState};
+use types::{Node, NodeId, Service, Task, TaskState};
 
 use crate::commands::route;
 
 /// Maximum number of addresses of one service. A range can have thousands of ports.
 const SHOWN_MAX: usize = 8;
+
+/// A node runs the program of its firewall for its answer.
+const FIREWALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints one line for each address. A failure to list the routes or the nodes only counts if these
 /// services need them.
@@ -42,7 +48,56 @@ pub(super) async fn print(
             output::line(format!("  {name:width$}  {text}"))?;
         }
     }
+    let ports = ports_by_node(services, &nodes, &tasks);
+    let questions = ports.into_values().map(|(node, ports)| closed_ports(connection, node, ports));
+    output::warnings(&Vec::from_iter(join_all(questions).await.into_iter().flatten()));
     Ok(())
+}
+
+/// The warning if the firewall of a node closes some of the ports. It is only advice, so there is none
+/// if the node does not answer, or if the user may not ask it.
+async fn closed_ports(
+    connection: &Connection,
+    node: &Node,
+    ports: Vec<&PublishedPort>,
+) -> Option<String> {
+    let request = FindClosedPortsRequest { ports: ports.into_iter().map(Into::into).collect() };
+    let networks = connection.on_node(node.id.as_str()).local_networks().ok()?;
+    let answer = tokio::time::timeout(FIREWALL_TIMEOUT, networks.find_closed_ports(request)).await;
+    Some(format!("node {}: {}", node.hostname(), answer.ok()?.ok()?.advice?))
+}
+
+/// The published ports, each with the node whose address is printed for it.
+fn ports_by_node<'a>(
+    services: &'a [Service],
+    nodes: &'a [Node],
+    tasks: &'a [Task],
+) -> BTreeMap<NodeId, (&'a Node, Vec<&'a PublishedPort>)> {
+    let published = services.iter().flat_map(|service| &service.endpoint.ports);
+    let in_mesh = published.filter(|port| port.mode != PublishMode::Host);
+    let entry = entry_node(nodes);
+    let running = tasks.iter().filter(|task| task.status.state == TaskState::Running);
+    let of_tasks = running.flat_map(|task| {
+        let node = nodes.iter().find(|node| Some(node.id) == task.node_id);
+        let ports = task.status.container_status.iter().flat_map(|status| &status.ports);
+        ports.map(move |port| (node, port))
+    });
+    let mut found = BTreeMap::new();
+    for (node, port) in in_mesh.map(|port| (entry, port)).chain(of_tasks) {
+        if let Some(node) = node {
+            found.entry(node.id).or_insert((node, vec![])).1.push(port);
+        }
+    }
+    found
+}
+
+/// Every node serves the ports of the routing mesh. The user most likely reaches a public one, or else
+/// a manager.
+fn entry_node(nodes: &[Node]) -> Option<&Node> {
+    nodes.iter().filter(|node| node.status.state == NodeState::Ready).min_by_key(|node| {
+        let has_public_address = node.address_for_clients().is_some_and(is_public);
+        (!has_public_address, node.manager_status.is_none(), node.hostname())
+    })
 }
 
 async fn tasks_with_host_ports(
@@ -66,14 +121,9 @@ fn by_service<'s>(
     nodes: &[Node],
     tasks: &[Task],
 ) -> BTreeMap<&'s str, Vec<String>> {
+    let entry = entry_node(nodes);
     let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
     let nodes = BTreeMap::from_iter(ready.map(|node| (node.id, node)));
-    // Every node serves the ports of the routing mesh. The user most likely reaches a public one,
-    // or else a manager.
-    let entry = nodes.values().min_by_key(|node| {
-        let has_public_address = node.address_for_clients().is_some_and(is_public);
-        (!has_public_address, node.manager_status.is_none(), node.hostname())
-    });
     let mut of_tasks = BTreeMap::<_, Vec<String>>::new();
     for task in tasks.iter().filter(|task| task.status.state == TaskState::Running) {
         let Some(node) = task.node_id.and_then(|id| nodes.get(&id)) else { continue };

@@ -100,6 +100,7 @@ pub(super) fn settings(
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
         wireguard_port: cluster.and_then(|cluster| cluster.spec.network.wireguard_port),
         is_mesh: state.is_mesh(),
+        obeys_firewall: cluster.is_some_and(|cluster| cluster.is_settled),
         protected_nodes,
     }
 }

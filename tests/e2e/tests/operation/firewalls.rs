@@ -55,15 +55,21 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     manager.run("update --route-constraint node.role==worker");
     manager.run("service create --name web --publish 8080:8080 --route web.test,tls=off web:1");
     let answers = |port| lab.fetch(worker.address(), port, "/").is_ok();
-    wait_until("the published port", || Ok(answers(8080)));
-    // Still closed are the port of the route, and the last one of the warning.
+    wait_until("the published port", || Ok(lab.fetch(manager.address(), 8080, "/").is_ok()));
+    assert!(!answers(8080));
+    let created =
+        worker.finish("container create -p 9090:8080 -p 127.0.0.1:9091:80 web:1", "").text();
+    assert!(created.contains("iptables closes the published port 9090/tcp: "), "{created}");
+    // Still closed are the port of the route, the published one, and the last one of the warning.
     let expected = [
         "iptables -I INPUT -p tcp --dport 80 -j ACCEPT",
+        "iptables -I INPUT -p tcp --dport 8080 -j ACCEPT",
         &format!("iptables -I INPUT -s {} -p udp --dport 51820 -j ACCEPT", manager.address()),
     ];
     assert_eq!(recommended_commands(manager), expected);
     shell(worker, &expected.join("\n"));
     assert_eq!(recommended_commands(manager), Vec::<String>::new());
+    assert!(answers(8080));
 
     // Many firewalls flush all rules when they reload. The node restores its own, and warns once.
     let count_warnings = || worker.log_tail(usize::MAX).matches("repairing").count();

@@ -12,7 +12,8 @@ pub(super) struct Host {
     pub(super) enter: &'static str,
     /// Succeeds while the host has the properties that it is tested for.
     pub(super) check: &'static str,
-    /// Opens the documented ports for the network `$NODES` and for routes. `None` without firewall.
+    /// Opens the documented ports for the network `$NODES`, those of routes, and the published one.
+    /// `None` without firewall.
     pub(super) open_ports: Option<&'static str>,
     /// Makes the firewall or Docker write its rules again. `None` if the host has neither.
     pub(super) reload: Option<&'static str>,
@@ -44,7 +45,7 @@ pub(super) static HOSTS: [Host; 6] = [
         open_ports: Some(
             "ufw allow proto tcp from $NODES to any port 2377,7946
             ufw allow proto udp from $NODES to any port 7946,4789,51820
-            ufw allow 80,443/tcp",
+            ufw allow 80,443,8080/tcp",
         ),
         reload: Some("ufw reload"),
         ..DEFAULTS
@@ -67,8 +68,8 @@ pub(super) static HOSTS: [Host; 6] = [
             "firewall-cmd --permanent --new-zone swarm
             firewall-cmd --permanent --zone swarm --add-source $NODES
             firewall-cmd --permanent --zone swarm --add-port=2377/tcp --add-port=7946/tcp \
-                --add-port=7946/udp --add-port=4789/udp --add-port=51820/udp
-            firewall-cmd --permanent --add-service http --add-service https
+                --add-port=7946/udp --add-port=4789/udp --add-port=51820/udp --add-port=8080/tcp
+            firewall-cmd --permanent --add-service http --add-service https --add-port=8080/tcp
             firewall-cmd --reload",
         ),
         reload: Some("firewall-cmd --reload"),

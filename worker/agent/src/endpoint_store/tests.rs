@@ -36,6 +36,7 @@ fn settings(keys: Vec<SecretBytes>) -> NetworkSettings {
         data_path_port: 4789,
         proxy: None,
         is_mesh: false,
+        obeys_firewall: true,
         wireguard_port: None,
         protected_nodes: vec![],
         gossip_keys: keys,

@@ -63,6 +63,7 @@ impl DaemonOptions {
             key_timing: KeyTiming::default(),
             wireguard: network_services::Wireguard::UserSpace,
             firewall: network_services::FirewallIntegration::On,
+            port_access: network_services::PortAccess::default(),
             bridge_defaults: network_services::BridgeDefaults::default(),
             events: events::Journal::default(),
         };

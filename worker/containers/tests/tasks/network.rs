@@ -54,6 +54,7 @@ fn send_networks(machine: &Machine) {
         data_path_port: DATA_PATH_PORT_DEFAULT,
         proxy: None,
         is_mesh: false,
+        obeys_firewall: true,
         wireguard_port: None,
         protected_nodes: vec![],
         gossip_keys: vec![],

@@ -26,7 +26,7 @@ attribute_types! {
     HASH_TYPE = 7, FIB_DREG = 1, FIB_RESULT = 2, FIB_FLAGS = 3, SOCKET_KEY = 1, SOCKET_DREG = 2,
     NAT_TYPE = 1, NAT_FAMILY = 2, NAT_REG_ADDR_MIN = 3, NAT_REG_PROTO_MIN = 5, NAT_FLAGS = 7,
     FWD_SREG_DEV = 1, FWD_SREG_ADDR = 2, FWD_NFPROTO = 3, REJECT_TYPE = 1, REJECT_ICMP_CODE = 2,
-    RT_DREG = 1, RT_KEY = 2,
+    RT_DREG = 1, RT_KEY = 2, DUP_SREG_ADDR = 1, DUP_SREG_DEV = 2,
     EXTHDR_TYPE = 2, EXTHDR_OFFSET = 3, EXTHDR_LEN = 4, EXTHDR_OP = 6, EXTHDR_SREG = 7,
 }
 
@@ -65,11 +65,14 @@ pub(crate) enum Header {
 /// Data about a packet that is not in its bytes, such as the names of its interfaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Meta {
+    Priority = 2,
     Mark = 3,
+    InputIndex = 4,
     InputName = 6,
     OutputName = 7,
     Family = 15,
     Protocol = 16,
+    PacketType = 19,
 }
 
 /// Data that conntrack keeps about the connection of a packet.
@@ -380,6 +383,14 @@ impl Expressions {
             attributes.number(FWD_SREG_DEV, index.code()).number(FWD_SREG_ADDR, ip.code());
             attributes.number(FWD_NFPROTO, family as u32);
         })
+    }
+
+    /// Sends an untracked copy of the packet to a gateway on the interface with this index.
+    pub(crate) fn duplicate_to(self, gateway: IpAddr, index: u32) -> Self {
+        let device = Register(4);
+        self.constant(SCRATCH, &address_bytes(gateway))
+            .constant(device, &index.to_ne_bytes())
+            .push_numbers("dup", &[(DUP_SREG_ADDR, SCRATCH.code()), (DUP_SREG_DEV, device.code())])
     }
 
     pub(crate) fn reject_with_reset(self) -> Self {

@@ -41,16 +41,35 @@ pub fn closed_forward_chains(interface_prefix: &str) -> Result<BTreeSet<String>>
     let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
     // `None` announces that the dump starts again. Chains that are seen twice do no harm.
     dump(&mut socket, header, no_filter, |response| {
-        dropping.extend(response.as_ref().and_then(dropping_forward_chain));
+        let chain = response.as_ref().and_then(|response| foreign_chain(response, Hook::FORWARD));
+        dropping.extend(chain.filter(|chain| chain.drops));
         Ok(())
     })?;
     let mut closed = BTreeSet::new();
-    for (family, table, full_name) in dropping {
+    for ForeignChain { family, family_name, table, name, .. } in dropping {
         if !has_rule_with(&mut socket, family, &table, interface_prefix)? {
-            closed.insert(full_name);
+            closed.insert(format!("{family_name} {table} {name}"));
         }
     }
     Ok(closed)
+}
+
+/// Whether another program has a chain that can drop packets for this host.
+pub fn filters_input() -> Result<bool> {
+    let mut socket = Socket::open()?;
+    let mut chains = BTreeSet::new();
+    let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
+    dump(&mut socket, header, no_filter, |response| {
+        chains.extend(response.as_ref().and_then(|response| foreign_chain(response, Hook::INPUT)));
+        Ok(())
+    })?;
+    for chain in chains {
+        // The name of a chain occurs in each of its rules.
+        if chain.drops || has_rule_with(&mut socket, chain.family, &chain.table, &chain.name)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether a rule of firewalld names an interface that begins with `interface_prefix`.
@@ -72,8 +91,18 @@ fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -
     Ok(is_found)
 }
 
-/// The family, table and full name of a chain, if its policy is to drop forwarded packets.
-fn dropping_forward_chain(response: &Response<'_>) -> Option<(Family, String, String)> {
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ForeignChain {
+    family: Family,
+    family_name: &'static str,
+    table: String,
+    name: String,
+    /// Whether its policy is to drop packets.
+    drops: bool,
+}
+
+/// The chain of a response, if another program has attached it to this hook.
+fn foreign_chain(response: &Response<'_>, wanted_hook: u32) -> Option<ForeignChain> {
     let chain = Reader(response.body);
     let family = response.family()?;
     let family_name = match family {
@@ -85,8 +114,9 @@ fn dropping_forward_chain(response: &Response<'_>) -> Option<(Family, String, St
     };
     let table =
         chain.string(nfta::TABLE_NAME).filter(|name| !name.starts_with(OWN_TABLE_PREFIX))?;
-    let name = format!("{family_name} {table} {}", chain.string(nfta::CHAIN_NAME)?);
+    let name = chain.string(nfta::CHAIN_NAME)?.to_owned();
     let hook = chain.nested(nfta::CHAIN_HOOK)?.number(nfta::HOOK_HOOKNUM)?;
-    let policy = chain.number(nfta::CHAIN_POLICY)?.cast_signed();
-    (hook == Hook::FORWARD && policy == libc::NF_DROP).then(|| (family, table.to_owned(), name))
+    let drops = chain.number(nfta::CHAIN_POLICY)?.cast_signed() == libc::NF_DROP;
+    let table = table.to_owned();
+    (hook == wanted_hook).then_some(ForeignChain { family, family_name, table, name, drops })
 }

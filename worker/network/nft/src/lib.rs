@@ -3,6 +3,7 @@
 //! - [`Balancer`]: virtual IPs of services, in the namespace of the client's task.
 //! - [`mesh`]: published ports on a node, and the return path in a task's namespace that preserves
 //!   the client's address.
+//! - [`gate`]: published ports obey the firewall of the host.
 //! - [`host_firewall`]: protects the node from its containers and its networks from unknown
 //!   senders.
 //! - [`plaintext_guard`]: blocks unencrypted VXLAN packets of encrypted networks.
@@ -25,6 +26,7 @@ mod dump;
 mod error;
 mod expression;
 pub mod foreign;
+pub mod gate;
 pub mod host_firewall;
 pub mod mesh;
 pub mod plaintext_guard;

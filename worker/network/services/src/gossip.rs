@@ -238,6 +238,7 @@ mod tests {
                 data_path_port: 4789,
                 proxy: None,
                 is_mesh: false,
+                obeys_firewall: true,
                 wireguard_port: None,
                 protected_nodes: vec![],
                 gossip_keys: keys,

@@ -17,8 +17,8 @@ mod wireguard_keys;
 pub use container_networks::{ContainerNetworks, InvalidNetworks, exposed_ports, split_link};
 pub use network::wireguard::Wireguard;
 pub use network::{
-    AddressWatch, Callers, Error, FirewallIntegration, Interface, Sandbox, closed_ports,
-    machine_addresses, machine_subnets,
+    AddressWatch, Callers, Error, FirewallIntegration, Interface, PortAccess, Sandbox,
+    closed_ports, machine_addresses, machine_subnets,
 };
 pub use networks::access_log::AccessLog;
 pub use networks::containers::PortConflict;

@@ -15,7 +15,7 @@ use executor::{
 use network::wireguard::Wireguard;
 use network::{
     AttachmentChange, DEFAULT_BRIDGE, FirewallIntegration, Interface, NetworkHandle, NetworkInputs,
-    NetworkRequest, Sandbox,
+    NetworkRequest, PortAccess, Sandbox,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -42,6 +42,7 @@ use crate::wireguard_keys::KeyTiming;
 pub(crate) mod access_log;
 pub(crate) mod containers;
 pub(crate) mod local;
+mod ports;
 mod swarm;
 
 /// The networks of this node, for its tasks and local containers.
@@ -73,6 +74,7 @@ pub struct Options {
     pub key_timing: KeyTiming,
     pub wireguard: Wireguard,
     pub firewall: FirewallIntegration,
+    pub port_access: PortAccess,
     pub bridge_defaults: local::BridgeDefaults,
     /// Receives the events of networks that belong to this node only.
     pub events: Journal,
@@ -115,6 +117,7 @@ impl Networks {
             key_timing,
             wireguard,
             firewall,
+            port_access,
             bridge_defaults,
             events,
         } = options;
@@ -127,6 +130,7 @@ impl Networks {
         let handle = NetworkHandle::open(network::Options {
             wireguard,
             firewall,
+            port_access,
             ..network::Options::new(state_dir)
         })?;
         let stopping = tasks.stopping();
@@ -517,7 +521,7 @@ impl NodeNetworks for Networks {
             received.node.map(|node| PortCheck::new(node, &received.data_path, &order, endpoints))
         };
         let Some(port_check) = port_check else { return HostCheck::default() };
-        port_check.check(self.datapath()).await
+        self.with_closed_ports(port_check.check(self.datapath()).await).await
     }
 }
 

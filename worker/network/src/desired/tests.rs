@@ -44,6 +44,7 @@ pub(crate) fn node_inputs(spec: NetworkSpec, tasks: &[TaskEndpoint]) -> NetworkI
             data_path_port: VXLAN_PORT,
             proxy: None,
             is_mesh: false,
+            obeys_firewall: true,
             wireguard_port: None,
             protected_nodes: vec![],
             gossip_keys: vec![],

@@ -1,6 +1,6 @@
 //! Support for firewalld. The interfaces of containers are in its zone `trusted`, at runtime only,
-//! so no file changes. firewalld accepts connections to published ports anyway, because they use
-//! DNAT.
+//! so no file changes. firewalld forwards the connections to published ports that have passed its
+//! input rules, because they use DNAT.
 
 use std::collections::BTreeSet;
 use std::io;

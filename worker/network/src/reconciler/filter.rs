@@ -23,6 +23,7 @@ use types::{NetworkId, TaskId};
 use super::journal::Journal;
 use crate::ended::{EndedEndpoints, Endpoint};
 use crate::filter::{BalancerInputs, node_bridges};
+use crate::firewall::gate::{Gate, GateState};
 use crate::host_policy::MachineFacts;
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
@@ -31,6 +32,7 @@ use crate::relayed_ports::RelayedPorts;
 use crate::reserved_ports::ReservedPorts;
 use crate::return_path::{self, ReplyRoute};
 use crate::sandbox::{Interface, InterfaceKind, Sandbox};
+use crate::state::LINK_PREFIX;
 use crate::{Error, host};
 
 /// Pause after updating the rules of all containers, as a multiple of the time that the update
@@ -74,6 +76,7 @@ pub(super) struct LoadBalancing {
     pub(super) reserved: ReservedPorts,
     /// Ports that are forwarded in user space instead of by NAT.
     relayed: RelayedPorts,
+    pub(super) gate: Gate,
 }
 
 /// Rules in a container. Holds its namespace until the container is released.
@@ -92,10 +95,10 @@ struct ContainerRules {
 impl LoadBalancing {
     /// Starts with the saved containers. If one of them has ended while no daemon ran, the first
     /// update resets the connections to its host-mode ports.
-    pub(super) fn new(records: &Records, uses_egress_hook: bool) -> Self {
+    pub(super) fn new(records: &Records, uses_egress_hook: bool, gate: Gate) -> Self {
         let sandboxes = records.all().values().map(|record| &record.sandbox);
         let publishers = host_port_addresses(sandboxes).collect();
-        Self { publishers, uses_egress_hook, ..Self::default() }
+        Self { publishers, uses_egress_hook, gate, ..Self::default() }
     }
 
     /// Returns the load balancing inputs. For new `inputs`, also adds ended tasks to `to_reset`.
@@ -259,7 +262,7 @@ impl LoadBalancing {
     fn publish_ports(
         &mut self,
         inputs: &NetworkInputs,
-        bridges: NodeBridges,
+        mut bridges: NodeBridges,
         mut ports: Services,
         running: &[Arc<Record>],
         journal: &mut Journal,
@@ -284,9 +287,18 @@ impl LoadBalancing {
             ports.remove(&port);
         }
         let seed = seed(inputs.node.as_str());
-        if bridges == NodeBridges::default() && ports.is_empty() {
+        let is_unused = bridges == NodeBridges::default() && ports.is_empty();
+        let removed = if is_unused { self.gate.remove() } else { Ok(()) };
+        if let Err(error) = removed.and(self.gate.update(inputs, ports.keys().copied().collect())) {
+            let message = "published ports cannot obey a firewall on this kernel, so they stay \
+                           closed behind one, unless swarmd has --ports-bypass-firewall";
+            journal.log_once(failure::chain(&error), message);
+        }
+        if is_unused {
             return self.clear_node(seed);
         }
+        let is_gated = self.gate.state() != GateState::Bypassed;
+        bridges.ungated_prefix = is_gated.then(|| LINK_PREFIX.to_owned());
         self.has_no_rules = false;
         let is_current = |nat: &NodeNat| {
             *nat.bridges() == bridges && *nat.ports() == ports && !nat.is_unfinished()
@@ -352,6 +364,9 @@ impl LoadBalancing {
             && let Some(node) = &mut self.node_nat
         {
             note("packet filter of the node".to_owned(), node.repair());
+        }
+        if let Some(repaired) = self.gate.repair() {
+            note("gate of published ports".to_owned(), repaired);
         }
         for (task, container) in &mut self.containers {
             let subject = format!("packet filter of task {task}");

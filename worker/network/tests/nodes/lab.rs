@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use swarm_network::{
-    FirewallIntegration, NetworkHandle, NetworkInputs, NetworkRequest, Options, Sandbox,
+    FirewallIntegration, NetworkHandle, NetworkInputs, NetworkRequest, Options, PortAccess, Sandbox,
 };
 use test_machine::{TIMEOUT, wait_for};
 use tunnel::PrivateKey;
@@ -166,9 +166,10 @@ pub(crate) struct Node {
     pub(crate) daemon: Option<NetworkHandle>,
     /// Its WireGuard key.
     pub(crate) key: PrivateKey,
-    /// This option and `firewall` apply from the next start of the node.
+    /// This option and the next two apply from the next start of the node.
     pub(crate) uses_egress_hook: bool,
     pub(crate) firewall: FirewallIntegration,
+    pub(crate) port_access: PortAccess,
     pub(crate) dir: PathBuf,
 }
 
@@ -226,6 +227,7 @@ impl Lab {
                 key: PrivateKey::generate(),
                 uses_egress_hook: true,
                 firewall: FirewallIntegration::On,
+                port_access: PortAccess::default(),
                 dir: dir.path().join(index.to_string()),
             });
         }
@@ -256,6 +258,7 @@ impl Lab {
         let mut options = Options::new(node.dir.clone());
         options.uses_egress_hook = node.uses_egress_hook;
         options.firewall = node.firewall;
+        options.port_access = node.port_access;
         options.pass_period = pass_period;
         options.pass_delay = Duration::from_millis(50); // Repairs follow damage quickly.
         node.daemon = Some(node.namespace.inside(|| NetworkHandle::open(options)).unwrap());
@@ -372,6 +375,7 @@ impl Lab {
                 data_path_port: DATA_PATH_PORT_DEFAULT,
                 proxy: None,
                 is_mesh: false,
+                obeys_firewall: true,
                 wireguard_port: None,
                 protected_nodes: self.protected_nodes.clone(),
                 gossip_keys: vec![],

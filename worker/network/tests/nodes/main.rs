@@ -9,6 +9,7 @@ mod documented;
 mod encrypted;
 mod firewall;
 mod frames;
+mod gate;
 mod host_firewalls;
 mod ingress;
 mod lab;

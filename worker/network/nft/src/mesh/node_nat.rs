@@ -10,13 +10,14 @@ use crate::compile::{Layout, NamespaceKind, address_and_mask};
 use crate::error::{Error, Result};
 use crate::expression::{
     Connection, Expressions, Header, Meta, SCRATCH, STATE_ESTABLISHED, STATE_RELATED,
-    STATUS_TRANSLATED, Verdict, arriving_on, interface_name,
+    STATUS_CONFIRMED, STATUS_TRANSLATED, Verdict, arriving_on, interface_name,
 };
+use crate::gate;
 use crate::ruleset_sync::{Applied, Difference, RulesetSync, Size};
 use crate::service::{Frontend, Service, Services, check_interface};
 use crate::table::{
     Family, Hook, PRIORITY_FILTER, PRIORITY_MANGLE, PRIORITY_RAW, PRIORITY_SOURCE_NAT, Ruleset,
-    family_of,
+    Table, family_of,
 };
 
 /// Name of the tables in the families `ip` and `ip6`.
@@ -37,6 +38,9 @@ pub struct NodeBridges {
     pub internal: Vec<String>,
     /// The prefix of the bridges of overlay networks, if there are any.
     pub overlay_prefix: Option<String>,
+    /// If this is set, published ports only serve these bridges, those with this prefix, programs of
+    /// the node, and the connections that have passed the [gate](crate::gate).
+    pub ungated_prefix: Option<String>,
 }
 
 impl NodeBridges {
@@ -223,9 +227,11 @@ fn base_ruleset(bridges: &NodeBridges) -> Ruleset {
         for (name, hook_number) in [("prerouting", Hook::PREROUTING), ("output", Hook::OUTPUT)] {
             let exempt = || exempt_ipv6_loopback(layout, hook_number);
             let refusal = [exempt(), layout.jumps_to_refusal(NamespaceKind::Node)].concat();
+            let refusal = behind_gate(table, bridges, hook_number, "refuse-admitted", refusal);
             let refuse = filter(hook_number, PRIORITY_REFUSE);
             table.add_chain(&format!("refuse-{name}"), refuse, refusal);
             let translation = [exempt(), layout.jumps_to_backends(NamespaceKind::Node)].concat();
+            let translation = behind_gate(table, bridges, hook_number, "admitted", translation);
             add_translation(table, name, hook_number, translation);
         }
         table.add_chain("guard", filter(Hook::PREROUTING, PRIORITY_RAW), guard(layout, bridges));
@@ -237,6 +243,28 @@ fn base_ruleset(bridges: &NodeBridges) -> Ruleset {
         table.add_chain("postrouting", Some(source_nat), masquerade(layout, bridges));
     }
     ruleset
+}
+
+/// If packets at this hook must pass the gate, moves the rules into the chain `name`, and returns
+/// those that lead there.
+fn behind_gate(
+    table: &mut Table,
+    bridges: &NodeBridges,
+    hook_number: u32,
+    name: &str,
+    rules: Vec<Expressions>,
+) -> Vec<Expressions> {
+    let Some(prefix) = bridges.ungated_prefix.as_ref().filter(|_| hook_number == Hook::PREROUTING)
+    else {
+        return rules;
+    };
+    table.add_chain(name, None, rules);
+    let prefixed = Expressions::default().meta_starts_with(Meta::InputName, prefix.as_bytes());
+    let named = bridges.translated_bridges().filter(|bridge| !bridge.starts_with(prefix));
+    let entries = [gate::admitted(), prefixed].into_iter().chain(named.map(arriving_on));
+    let known = Expressions::default().connection_has(Connection::Status, STATUS_CONFIRMED);
+    let jumps = entries.map(|rule| rule.verdict(Verdict::Goto(name)));
+    [known.verdict(Verdict::Accept)].into_iter().chain(jumps).collect()
 }
 
 /// Excludes packets from the node to ::1, so that they are rejected immediately or answered by a

@@ -140,6 +140,7 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         Ok::<_, anyhow::Error>(Subnet { address: address.parse()?, prefix_bits })
     };
     let bridges = NodeBridges {
+        ungated_prefix: Some("sw-".to_owned()),
         index: 1,
         ingress: Some("ingress".to_owned()),
         outbound: vec![Outbound {

@@ -1,15 +1,18 @@
-//! The two BPF programs of the shortcut, in the instruction set of RFC 9669.
+//! The BPF programs of the shortcut and of the gate, in the instruction set of RFC 9669.
 //!
 //! Functions take their arguments in the registers 1 to 5 and return in register 0. They keep the
 //! registers from 6. A program starts with its `struct __sk_buff` in register 1.
 
 use bpf::{Instruction, Map};
+use nft::gate::{COPY, DONT_FRAGMENT, MAY_FRAGMENT};
 
 // Registers.
 const RESULT: u8 = 0;
 const FIRST: u8 = 1;
 const SECOND: u8 = 2;
 const THIRD: u8 = 3;
+const FOURTH: u8 = 4;
+const FIFTH: u8 = 5;
 const PORT: u8 = 6;
 const FRAME: u8 = 7;
 const CONTEXT: u8 = 8;
@@ -38,18 +41,25 @@ const EXIT: u8 = 0x95;
 
 // Functions of the kernel.
 const MAP_LOOKUP_ELEM: i32 = 1;
+const SKB_STORE_BYTES: i32 = 9;
+const L3_CSUM_REPLACE: i32 = 10;
 const TAIL_CALL: i32 = 12;
 const REDIRECT: i32 = 23;
+const SKB_LOAD_BYTES: i32 = 26;
 const SKB_CHANGE_TYPE: i32 = 32;
 const REDIRECT_PEER: i32 = 155;
 const PACKET_HOST: i32 = 0;
-/// The result with which the frame continues to the bridge.
+const BPF_F_INGRESS: i32 = 1;
+/// The result with which a frame continues on its way, such as to the bridge.
 const TC_ACT_UNSPEC: i32 = -1;
 
 /// In the value of a destination, this bit sends the frame to the other end of the port's veth.
-pub(super) const TO_PEER: u32 = 1 << 31;
+pub(crate) const TO_PEER: u32 = 1 << 31;
 
 // Offsets in `struct __sk_buff`.
+const SKB_MARK: i16 = 8;
+const SKB_PRIORITY: i16 = 32;
+const SKB_INGRESS_IFINDEX: i16 = 36;
 const SKB_IFINDEX: i16 = 40;
 const SKB_DATA: i16 = 76;
 const SKB_DATA_END: i16 = 80;
@@ -57,7 +67,9 @@ const SKB_DATA_END: i16 = 80;
 // Offsets in an Ethernet frame with IPv4.
 const DESTINATION_MAC: i16 = 0;
 const SOURCE_MAC: i16 = 6;
+const FRAGMENT: i16 = 20;
 const PROTOCOL: i16 = 23;
+const CHECKSUM: i16 = 24;
 const SOURCE_IP: i16 = 26;
 const HEADERS_END: i32 = 34;
 const TCP: i32 = 6;
@@ -67,20 +79,23 @@ const KEY_LINK: i16 = -16;
 const KEY_IP: i16 = -12;
 const KEY_MAC: i16 = -8;
 
+/// Offset on the stack of the bytes that [`Program::copy_bytes`] reads or writes.
+const BUFFER: i16 = -8;
+
 /// The number of instructions that [`Program::redirect`] adds.
 const REDIRECT_LENGTH: i16 = 4;
 
 /// Jumps to the program in `slot`, if there is one.
-pub(super) fn jump_to(slot: &Map) -> Vec<Instruction> {
+pub(crate) fn jump_to(slot: &Map) -> Vec<Instruction> {
     let mut program = Program::default();
     program.load_map(SECOND, slot);
     program.add(MOVE_NUMBER, THIRD, 0, 0, 0);
     program.add(CALL, 0, 0, 0, TAIL_CALL);
-    program.end_with_bridge()
+    program.end_with_pass()
 }
 
 /// Redirects a frame whose sender and destination are in the table.
-pub(super) fn forward(table: &Map) -> Vec<Instruction> {
+pub(crate) fn forward(table: &Map) -> Vec<Instruction> {
     let mut program = Program::default();
     program.add(MOVE, CONTEXT, FIRST, 0, 0);
     program.add(LOAD | BYTES_4, PORT, FIRST, SKB_IFINDEX, 0);
@@ -88,10 +103,10 @@ pub(super) fn forward(table: &Map) -> Vec<Instruction> {
     program.add(LOAD | BYTES_4, THIRD, FIRST, SKB_DATA_END, 0);
     program.add(MOVE, SECOND, FRAME, 0, 0);
     program.add(ADD_NUMBER, SECOND, 0, 0, HEADERS_END);
-    program.use_bridge(IF_GREATER, SECOND, THIRD, 0);
+    program.pass(IF_GREATER, SECOND, THIRD, 0);
     // Other protocols have further rules, such as that against DHCP servers.
     program.add(LOAD | BYTES_1, FIRST, FRAME, PROTOCOL, 0);
-    program.use_bridge(IF_NOT_NUMBER, FIRST, 0, TCP);
+    program.pass(IF_NOT_NUMBER, FIRST, 0, TCP);
 
     program.add(STORE | BYTES_4, STACK, PORT, KEY_LINK, 0);
     program.add(LOAD | BYTES_4, FIRST, FRAME, SOURCE_IP, 0);
@@ -104,21 +119,59 @@ pub(super) fn forward(table: &Map) -> Vec<Instruction> {
 
     program.add(MOVE, TARGET, FIRST, 0, 0);
     program.add(AND_NUMBER, TARGET, 0, 0, (!TO_PEER).cast_signed());
-    program.use_bridge(IF_EQUAL, TARGET, PORT, 0);
+    program.pass(IF_EQUAL, TARGET, PORT, 0);
     program.add(IF_DIFFERENT, TARGET, FIRST, REDIRECT_LENGTH, 0);
-    program.redirect(REDIRECT);
+    program.redirect(REDIRECT, 0);
     // The frame has arrived on a link with another MAC address, and the container would ignore it.
     program.add(MOVE, FIRST, CONTEXT, 0, 0);
     program.add(MOVE_NUMBER, SECOND, 0, 0, PACKET_HOST);
     program.add(CALL, 0, 0, 0, SKB_CHANGE_TYPE);
-    program.redirect(REDIRECT_PEER);
-    program.end_with_bridge()
+    program.redirect(REDIRECT_PEER, 0);
+    program.end_with_pass()
+}
+
+/// Lets the copies that [`nft::gate`] sends through the loopback interface arrive on the interface of
+/// their original.
+pub(crate) fn return_copies() -> Vec<Instruction> {
+    /// Every interface accepts a frame with this first byte, so its own address need not be known.
+    const LOCAL_MULTICAST: i32 = 3;
+    let mut program = Program::default();
+    program.add(LOAD | BYTES_4, SECOND, FIRST, SKB_PRIORITY, 0);
+    program.add(MOVE, THIRD, SECOND, 0, 0);
+    program.add(AND_NUMBER, THIRD, 0, 0, (!MAY_FRAGMENT).cast_signed());
+    program.pass(IF_NOT_NUMBER, THIRD, 0, COPY.cast_signed());
+    // Only the fragments of an IPv6 packet lack the index, and have it in their mark.
+    program.add(LOAD | BYTES_4, TARGET, FIRST, SKB_INGRESS_IFINDEX, 0);
+    program.add(IF_NOT_NUMBER, TARGET, 0, 1, 0);
+    program.add(LOAD | BYTES_4, TARGET, FIRST, SKB_MARK, 0);
+    program.add(STORE | BYTES_4, FIRST, THIRD, SKB_MARK, 0);
+    program.add(MOVE, CONTEXT, FIRST, 0, 0);
+
+    let mut clearing = Program::default();
+    clearing.copy_bytes(SKB_LOAD_BYTES, FRAGMENT, 2);
+    clearing.add(LOAD | BYTES_2, THIRD, STACK, BUFFER, 0);
+    clearing.add(MOVE, FOURTH, THIRD, 0, 0);
+    clearing.add(AND_NUMBER, FOURTH, 0, 0, (!DONT_FRAGMENT).to_be().into());
+    clearing.add(STORE | BYTES_2, STACK, FOURTH, BUFFER, 0);
+    clearing.add(MOVE, FIRST, CONTEXT, 0, 0);
+    clearing.add(MOVE_NUMBER, SECOND, 0, 0, CHECKSUM.into());
+    clearing.add(MOVE_NUMBER, FIFTH, 0, 0, 2);
+    clearing.add(CALL, 0, 0, 0, L3_CSUM_REPLACE);
+    clearing.copy_bytes(SKB_STORE_BYTES, FRAGMENT, 2);
+    let length = i16::try_from(clearing.instructions.len()).expect("the programs are short");
+    program.add(IF_EQUAL, SECOND, THIRD, length, 0);
+    program.instructions.extend(clearing.instructions);
+
+    program.add(STORE_NUMBER | BYTES_1, STACK, 0, BUFFER, LOCAL_MULTICAST);
+    program.copy_bytes(SKB_STORE_BYTES, DESTINATION_MAC, 1);
+    program.redirect(REDIRECT, BPF_F_INGRESS);
+    program.end_with_pass()
 }
 
 #[derive(Default)]
 struct Program {
     instructions: Vec<Instruction>,
-    /// The positions of the jumps to the end that [`Self::end_with_bridge`] adds.
+    /// The positions of the jumps to the end that [`Self::end_with_pass`] adds.
     jumps: Vec<usize>,
 }
 
@@ -133,8 +186,8 @@ impl Program {
         self.add(0, 0, 0, 0, 0); // The upper half.
     }
 
-    /// Leaves the frame to the bridge if the condition holds.
-    fn use_bridge(&mut self, condition: u8, left: u8, right: u8, number: i32) {
+    /// Lets the frame continue on its way if the condition holds.
+    fn pass(&mut self, condition: u8, left: u8, right: u8, number: i32) {
         self.jumps.push(self.instructions.len());
         self.add(condition, left, right, 0, number);
     }
@@ -150,19 +203,31 @@ impl Program {
         self.add(MOVE, SECOND, STACK, 0, 0);
         self.add(ADD_NUMBER, SECOND, 0, 0, KEY_LINK.into());
         self.add(CALL, 0, 0, 0, MAP_LOOKUP_ELEM);
-        self.use_bridge(IF_EQUAL_NUMBER, RESULT, 0, 0);
+        self.pass(IF_EQUAL_NUMBER, RESULT, 0, 0);
         self.add(LOAD | BYTES_4, FIRST, RESULT, 0, 0);
     }
 
+    /// Copies bytes between the frame and [`BUFFER`], with this kernel function. A direct write would
+    /// make the kernel copy the header of every frame on the link.
+    fn copy_bytes(&mut self, function: i32, offset: i16, length: i32) {
+        self.add(MOVE, FIRST, CONTEXT, 0, 0);
+        self.add(MOVE_NUMBER, SECOND, 0, 0, offset.into());
+        self.add(MOVE, THIRD, STACK, 0, 0);
+        self.add(ADD_NUMBER, THIRD, 0, 0, BUFFER.into());
+        self.add(MOVE_NUMBER, FOURTH, 0, 0, length);
+        self.add(MOVE_NUMBER, FIFTH, 0, 0, 0);
+        self.add(CALL, 0, 0, 0, function);
+    }
+
     /// Ends the program by sending the frame to the link in [`TARGET`], with this kernel function.
-    fn redirect(&mut self, function: i32) {
+    fn redirect(&mut self, function: i32, flags: i32) {
         self.add(MOVE, FIRST, TARGET, 0, 0);
-        self.add(MOVE_NUMBER, SECOND, 0, 0, 0);
+        self.add(MOVE_NUMBER, SECOND, 0, 0, flags);
         self.add(CALL, 0, 0, 0, function);
         self.add(EXIT, 0, 0, 0, 0);
     }
 
-    fn end_with_bridge(mut self) -> Vec<Instruction> {
+    fn end_with_pass(mut self) -> Vec<Instruction> {
         let end = self.instructions.len();
         for &jump in &self.jumps {
             let distance = i16::try_from(end - jump - 1).expect("the programs are short");

@@ -25,6 +25,8 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("overlay.tcp", AtLeast(1.0), "peer.overlay.tcp"),
     ("overlay.requests", AtLeast(1.0), "peer.overlay.requests"),
     ("overlay.requests_p99", AtLeast(1.0), "peer.overlay.requests_p99"),
+    ("ports.requests", AtLeast(0.9), "ports.bypass.requests"),
+    ("ports.tcp", AtLeast(1.0), "ports.bypass.tcp"),
     ("mesh.tcp", AtLeast(2.0), "wireguard-go.tcp"),
     ("mesh.round_trip", CostsAtMost(2.0), "mesh.plain.round_trip"),
     // Gigabytes per month: half of what version 0.3.0 sends.

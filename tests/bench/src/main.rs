@@ -37,6 +37,7 @@ mod memory;
 mod mesh;
 mod names;
 mod peer;
+mod ports;
 mod propagation;
 mod recovery;
 mod releases;
@@ -111,6 +112,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "attach", peer: None, run: attach::measure_connections },
     Measurement { name: "throughput", peer: Some(peer::throughput), run: throughput::overlay },
     Measurement { name: "encrypted", peer: None, run: mesh::measure },
+    Measurement { name: "ports", peer: None, run: ports::measure },
     Measurement { name: "job", peer: None, run: tasks::job },
     Measurement { name: "crowd", peer: None, run: tasks::crowd },
     Measurement { name: "cp", peer: None, run: exec::measure_copies },

@@ -20,19 +20,40 @@ const MESSAGE_BYTES: usize = 100;
 /// Fewer than the ephemeral ports, so that no connection waits for a port.
 const REQUESTS: usize = 5000;
 
+/// The address at which a server listens, and the one that its clients call if NAT is between them.
+#[derive(Clone, Copy)]
+pub(crate) struct Server {
+    pub(crate) address: SocketAddr,
+    pub(crate) published: Option<SocketAddr>,
+}
+
+impl From<SocketAddr> for Server {
+    fn from(address: SocketAddr) -> Self {
+        Self { address, published: None }
+    }
+}
+
+impl Server {
+    /// Also returns the address for clients. If the port was 0, the kernel has chosen one.
+    fn listen(self, namespace: &Namespace) -> Result<(TcpListener, SocketAddr)> {
+        let listener = namespace.inside(|| Ok(TcpListener::bind(self.address)?))?;
+        let address = self.published.unwrap_or(listener.local_addr()?);
+        Ok((listener, address))
+    }
+}
+
 /// Sends data over one TCP connection. Returns the received rate in Gbit/s.
 pub(crate) fn throughput(
     from: &Namespace,
     to: &Namespace,
-    address: SocketAddr,
+    server: impl Into<Server>,
     duration: Duration,
 ) -> Result<f64> {
-    let listener = to.inside(|| Ok(TcpListener::bind(address)?))?;
-    let bound_address = listener.local_addr()?; // If the port was 0, the kernel has chosen one.
+    let (listener, address) = server.into().listen(to)?;
     std::thread::scope(|scope| {
         let sender = scope.spawn(move || -> Result<()> {
             from.enter()?;
-            let mut stream = connect(bound_address)?;
+            let mut stream = connect(address)?;
             stream.set_write_timeout(Some(TIMEOUT))?;
             let block = vec![0x5a; BLOCK_BYTES]; // Any content would do.
             let start = Instant::now();
@@ -79,10 +100,9 @@ fn receive(listener: &TcpListener, sender: &ScopedJoinHandle<'_, Result<()>>) ->
 pub(crate) fn request_times(
     from: &Namespace,
     to: &Namespace,
-    address: SocketAddr,
+    server: impl Into<Server>,
 ) -> Result<Vec<Duration>> {
-    let listener = to.inside(|| Ok(TcpListener::bind(address)?))?;
-    let bound_address = listener.local_addr()?;
+    let (listener, address) = server.into().listen(to)?;
     // This thread is not joined, because it waits forever if the client fails.
     std::thread::spawn(move || -> Result<()> {
         let mut message = [0; MESSAGE_BYTES];
@@ -95,7 +115,7 @@ pub(crate) fn request_times(
     });
     let request = |_number| {
         let start = Instant::now();
-        let mut stream = TcpStream::connect_timeout(&bound_address, TIMEOUT)?;
+        let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(&[0x5a; MESSAGE_BYTES])?;
         ensure!(stream.read_to_end(&mut Vec::new())? == MESSAGE_BYTES, "a response is incomplete");

@@ -40,6 +40,16 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
+    async fn forward_check(&self, request: VerifyNetworksRequest) -> Result<Vec<NodeCheck>, Error> {
+        let send = |channel: Channel| async move {
+            ControlClient::new(channel).verify_networks(request).await
+        };
+        let response =
+            self.forward(send).await.map_err(|status| Error::Checks(message_of(status)))?;
+        let checks = response.nodes.into_iter().map(NodeCheck::try_from);
+        checks.collect::<Result<_, _>>().map_err(|error| Error::Checks(error.to_string()))
+    }
+
     /// Sends a request to the leader. Fails as unavailable if there is none, or it is this manager.
     async fn forward<T, F>(&self, send: impl FnOnce(Channel) -> F + Send) -> Result<T, Status>
     where
@@ -98,13 +108,17 @@ impl LeaderRequests for LeaderClient {
             return Ok(checks);
         }
         let request = VerifyNetworksRequest { with_hosts, ..VerifyNetworksRequest::default() };
-        let send = |channel: Channel| async move {
-            ControlClient::new(channel).verify_networks(request).await
-        };
-        let response =
-            self.forward(send).await.map_err(|status| Error::Checks(message_of(status)))?;
-        let checks = response.nodes.into_iter().map(NodeCheck::try_from);
-        checks.collect::<Result<_, _>>().map_err(|error| Error::Checks(error.to_string()))
+        self.forward_check(request).await
+    }
+
+    async fn check_wireguard_port(&self, port: u16) -> Result<Vec<NodeCheck>, Error> {
+        if let Some(checks) = self.dispatcher.check_wireguard_port(port).await {
+            return Ok(checks);
+        }
+        let planned_wireguard_port = Some(port.into());
+        let request =
+            VerifyNetworksRequest { planned_wireguard_port, ..VerifyNetworksRequest::default() };
+        self.forward_check(request).await
     }
 
     async fn failing_routes(&self) -> Option<Vec<FailingRoute>> {

@@ -107,6 +107,7 @@ impl Manager {
             proposer: proposer.clone(),
             tls: parts.tls,
             validity_min: parts.cert_expiry_min,
+            port_prober: parts.port_prober,
             system: system.clone(),
         });
         let (joined_sender, joined) = watch::channel(false);
@@ -132,8 +133,7 @@ impl Manager {
         if bootstrapped.is_err() {
             manager.stop().await;
         }
-        let other_managers = bootstrapped?;
-        manager.spawn_joining(joined_sender, parts.node_id, parts.advertise_addr, other_managers);
+        manager.spawn_joining(joined_sender, parts.node_id, parts.advertise_addr, bootstrapped?);
         Ok(manager)
     }
 

@@ -37,6 +37,8 @@ pub struct Parts {
     pub internet: Arc<dyn acme::Internet>,
     /// The images of this machine. `None` if it runs no containers.
     pub own_images: Option<control_api::OwnImages>,
+    /// Tests the port of WireGuard with joining machines. `None` if this one runs no containers.
+    pub port_prober: Option<Arc<dyn signer::PortProber>>,
     /// Time and random numbers.
     pub system: System,
 }

@@ -12,6 +12,7 @@ pub(crate) mod list;
 pub(crate) mod manager_choice;
 pub(crate) mod nat;
 pub(crate) mod pools;
+pub(crate) mod port_probe;
 pub(crate) mod readdress;
 pub(crate) mod wireguard_port;
 

@@ -92,8 +92,9 @@ pub enum Error {
     },
     #[error("{field}: {problem}")]
     Field { field: &'static str, problem: String },
+    /// Encrypted networks would not work on this machine.
     #[error("{problem}: {remedy}")]
-    PortTaken { problem: String, remedy: String },
+    Tunnels { problem: String, remedy: String },
     /// A cluster setting is invalid.
     #[error(transparent)]
     Spec(#[from] manager::control_api::Invalid),
@@ -252,7 +253,7 @@ impl Error {
             | Self::QuorumExists(_)
             | Self::NoManagerToBackUp
             | Self::Lineage { .. }
-            | Self::PortTaken { .. }
+            | Self::Tunnels { .. }
             | Self::Listen { .. } => Code::FailedPrecondition,
             Self::Field { .. }
             | Self::Address(_)

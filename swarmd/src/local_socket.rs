@@ -182,16 +182,15 @@ impl DaemonRpcs for DaemonService {
             availability: availability(request.availability)?,
             spec: spec
                 .map_err(|error| Status::invalid_argument(error.to_string()))?
-                .unwrap_or_default(),
+                .unwrap_or_else(ClusterSpec::of_new_swarm),
         };
-        let traffic = closed_ports::NodeTraffic {
-            is_mesh: init.spec.network.mesh,
-            data_path_port: init.spec.network.data_path_port,
-            wireguard_port: init.spec.network.wireguard_port(),
-        };
+        let is_mesh = init.spec.network.mesh;
+        let data_path_port = init.spec.network.data_path_port;
         let membership = self.membership.clone();
         let initialized =
             self.membership.run_to_end(async move { membership.init(init).await }).await?;
+        let wireguard_port = initialized.wireguard_port;
+        let traffic = closed_ports::NodeTraffic { is_mesh, data_path_port, wireguard_port };
         let mut warnings = closed_ports::warnings(Some(&initialized.advertise_addr), traffic).await;
         warnings.extend(initialized.warning.as_ref().map(Into::into));
         Ok(Response::new(InitResponse {

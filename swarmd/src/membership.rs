@@ -25,7 +25,9 @@ use crate::address::advertise::{self, Addresses, bind_listener, manager_port};
 use crate::address::closed_ports::NodeTraffic;
 use crate::address::list::{self, OwnAddresses};
 use crate::address::nat::JoinAddresses;
-use crate::address::{InterfaceAddress, interfaces, manager_choice, pools};
+use crate::address::{
+    InterfaceAddress, interfaces, manager_choice, pools, port_probe, wireguard_port,
+};
 use crate::environment::Environment;
 use crate::local_status::LocalNodeState;
 use crate::node::certificate::{self, Issued, JOIN_TIMEOUT};
@@ -60,7 +62,8 @@ pub struct Initialized {
     pub worker_token: String,
     /// Empty without autolock.
     pub unlock_key: String,
-    /// Set if the node has not become ready in time.
+    pub wireguard_port: u16,
+    /// Set if the node has not become ready in time, or if another program has WireGuard's port.
     pub warning: Option<Finding>,
 }
 
@@ -220,7 +223,7 @@ impl Membership {
         Ok(node)
     }
 
-    pub(crate) async fn init(&self, request: Init) -> Result<Initialized, Error> {
+    pub(crate) async fn init(&self, mut request: Init) -> Result<Initialized, Error> {
         let mut current = self.lock_without_swarm().await?;
         self.check_file_system()?;
         let cert_expiry_min = self.environment.cert_expiry_min;
@@ -229,7 +232,12 @@ impl Membership {
         if request.spec.network.mesh {
             self.check_supports_mesh()?;
         }
-        let taken_port = crate::address::wireguard_port::check_new(&request.spec.network).await?;
+        if request.spec.network.encrypt_all {
+            let alternative = "or decline encryption with `swarmctl init --no-encrypt-all`";
+            wireguard_port::check_device(self.environment.wireguard, alternative)?;
+        }
+        let taken_port = wireguard_port::choose(&mut request.spec.network).await?;
+        let wireguard_port = request.spec.network.wireguard_port();
         let addresses = Addresses {
             listen: request.listen_addr,
             advertise: request.advertise_addr,
@@ -258,7 +266,14 @@ impl Membership {
             Finding::warning(Check::Node, problem, "run `swarmctl doctor`")
         });
         let warning = unready.or(taken_port);
-        Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key, warning })
+        Ok(Initialized {
+            node_id,
+            advertise_addr: advertise,
+            worker_token,
+            unlock_key,
+            wireguard_port,
+            warning,
+        })
     }
 
     fn check_file_system(&self) -> Result<(), Error> {
@@ -292,7 +307,20 @@ impl Membership {
             if response.is_mesh {
                 self.check_supports_mesh()?;
             }
-            addresses.check(response)
+            addresses.check(response)?;
+            if response.encrypt_all {
+                wireguard_port::check_device(self.environment.wireguard, "then join again")?;
+            }
+            // The workers of a mesh need no open port, and behind a NAT no port can be reached.
+            let needs_port = response.encrypt_all
+                && !response.is_mesh
+                && self.environment.wireguard.is_some()
+                && addresses.warning(response, &machine).is_none();
+            Ok(needs_port.then(|| port_probe::Target {
+                port: NodeTraffic::from(response).wireguard_port,
+                settings: addresses.settings(bound, response, &machine),
+                manager: manager_addr.ip(),
+            }))
         };
         let remote = manager_addr.to_string();
         let joining = certificate::join(&remote, &token, request.availability, &check);
@@ -319,7 +347,7 @@ impl Membership {
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
         };
         let traffic = NodeTraffic::from(&response);
-        let taken_port = crate::address::wireguard_port::warning(traffic.wireguard_port).await;
+        let taken_port = wireguard_port::warning(traffic.wireguard_port).await;
         let node = self.start_new_node(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);

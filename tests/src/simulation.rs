@@ -184,6 +184,7 @@ impl Simulation {
             events: None,
             registry: None,
             own_images: None,
+            port_prober: None,
             system: self.system.clone(),
         };
         let manager = Manager::start(parts, bootstrap).await.expect("the disk is intact");

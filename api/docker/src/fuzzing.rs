@@ -38,7 +38,7 @@ pub fn parse_body(body: &[u8]) {
     if let Ok(spec) = decode_service(object.clone()) {
         drop(serde_json::to_vec(&service::ServiceSpec::from(&spec)));
     }
-    drop(decode::<swarm::Init>(object.clone()).map(|init| init.spec()));
+    drop(decode::<swarm::Init>(object.clone()).map(|init| init.spec(None)));
     drop(decode(object.clone()).map(container::NewContainer::into_spec));
     if let Ok(config) = decode::<host_config::HostConfig>(object.clone()) {
         drop(config.restart());

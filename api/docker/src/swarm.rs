@@ -11,13 +11,15 @@ use crate::request::Request;
 use crate::response::{Answer, empty, ok};
 use crate::wire::cluster::swarm_with_tokens;
 use crate::wire::node::availability;
-use crate::wire::swarm::{Init, Join as JoinBody, SwarmSpec};
+use crate::wire::swarm::{ENCRYPT_ALL_HEADER, Init, Join as JoinBody, SwarmSpec};
 use crate::{Error, refused};
 
 pub(crate) async fn init(mut request: Request) -> Answer {
     let init: Init = refused::reject_or_decode(request.object().await?, refused::SWARM_INIT)?;
+    let header = request.headers.get(ENCRYPT_ALL_HEADER);
+    let encrypt_all = header.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let new_swarm = NewSwarm {
-        spec: init.spec()?,
+        spec: init.spec(encrypt_all.as_deref())?,
         availability: availability_or_default(&init.availability)?,
         listen_addr: init.listen_addr,
         advertise_addr: init.advertise_addr,

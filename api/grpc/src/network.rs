@@ -87,7 +87,10 @@ pub(crate) async fn verify(
     api: &ControlApi,
     request: wire::VerifyNetworksRequest,
 ) -> Result<wire::VerifyNetworksResponse, Error> {
-    let checks = api.verify_networks(&request.key, request.with_hosts).await?;
+    let checks = match request.planned_wireguard_port {
+        Some(port) => api.check_wireguard_port(port).await?,
+        None => api.verify_networks(&request.key, request.with_hosts).await?,
+    };
     let nodes = checks.iter().map(Into::into).collect();
     Ok(wire::VerifyNetworksResponse { nodes })
 }

@@ -167,6 +167,13 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
+    /// The settings of a new swarm whose user has chosen none.
+    #[must_use]
+    pub fn of_new_swarm() -> Self {
+        let network = ClusterNetworkSpec { encrypt_all: true, ..ClusterNetworkSpec::default() };
+        Self { network, ..Self::default() }
+    }
+
     /// The name that a user has given the swarm.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
@@ -216,7 +223,10 @@ impl Default for ClusterSpec {
     }
 }
 
-/// Network settings, fixed when the cluster is created.
+/// Network settings. Only encryption can be turned on later, and its port can change.
+///
+/// The default is what a stored swarm without these settings has, so it does not encrypt. A new
+/// swarm starts from [`ClusterSpec::of_new_swarm`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ClusterNetworkSpec {

@@ -50,6 +50,7 @@ struct ClusterSummary {
     route_settings: Option<types::route::RouteSettings>,
     trusted_keys: Vec<types::trust::TrustedKey>,
     verifies_local_images: bool,
+    encrypts_all: bool,
     /// `None` if the swarm has the default.
     wireguard_port: Option<u32>,
 }
@@ -103,6 +104,7 @@ async fn read_summary(connection: &Connection) -> Result<ClusterSummary, Error> 
         timeout_factor: cluster.timeout_factor.max(1),
         route_settings: spec.routes.and_then(|routes| routes.try_into().ok()),
         verifies_local_images: spec.verify_local_images.unwrap_or_default(),
+        encrypts_all: spec.network.as_ref().is_some_and(|network| network.encrypt_all),
         wireguard_port: spec.network.and_then(|network| network.wireguard_port),
         trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
     })
@@ -179,6 +181,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         lines.push(format!("   Tested With: {}", dns.domain));
         lines.extend(dns.resolvers.iter().map(|resolver| format!("   Resolver: {resolver}")));
     }
+    lines.push(format!(" Encrypt All Networks: {}", summary.encrypts_all));
     lines.extend(summary.wireguard_port.map(|port| format!(" WireGuard Port: {port}")));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));

@@ -1,6 +1,7 @@
 //! The settings of the cluster and its join tokens.
 
 mod dns;
+mod encryption;
 mod settings;
 
 pub use settings::ClusterUpdate;

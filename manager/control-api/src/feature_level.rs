@@ -76,7 +76,7 @@ impl ControlApi {
     }
 
     /// Fails unless all nodes have this release. A worker that is down is refused when it returns.
-    fn check_upgraded(&self, state: &State) -> Result<(), Error> {
+    pub(crate) fn check_upgraded(&self, state: &State) -> Result<(), Error> {
         let self_id = self.membership.self_id();
         let is_behind = |node: &&Arc<Node>| {
             let is_manager = node.spec.role == NodeRole::Manager || node.manager_status.is_some();

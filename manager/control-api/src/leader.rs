@@ -24,6 +24,9 @@ pub trait LeaderRequests: Send + Sync + 'static {
     /// `with_hosts` also checks the machines, their subnets and their connections to each other.
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error>;
 
+    /// Checks the machines and their connections as if WireGuard needed this UDP port.
+    async fn check_wireguard_port(&self, port: u16) -> Result<Vec<NodeCheck>, Error>;
+
     /// The routes whose visitors get errors. `None` if there is no leader that can tell.
     async fn failing_routes(&self) -> Option<Vec<FailingRoute>>;
 

@@ -85,6 +85,10 @@ impl LeaderRequests for FakeLeader {
         Some(self.failing_routes.lock().clone())
     }
 
+    async fn check_wireguard_port(&self, _port: u16) -> Result<Vec<NodeCheck>, Error> {
+        Ok(self.checks.lock().clone())
+    }
+
     async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(self.checks.lock().clone())
     }

@@ -22,6 +22,21 @@ impl Dispatcher {
     /// nodes are listed with the reason. `None` unless this manager is the leader until the end.
     #[boxed::future]
     pub async fn check_networks(&self, with_hosts: bool) -> Option<Vec<NodeCheck>> {
+        self.check_nodes(with_hosts, None).await
+    }
+
+    /// Like [`Self::check_networks`] with hosts, but as if WireGuard needed this UDP port.
+    #[boxed::future]
+    pub async fn check_wireguard_port(&self, port: u16) -> Option<Vec<NodeCheck>> {
+        let with_hosts = true;
+        self.check_nodes(with_hosts, Some(port)).await
+    }
+
+    async fn check_nodes(
+        &self,
+        with_hosts: bool,
+        planned_wireguard_port: Option<u16>,
+    ) -> Option<Vec<NodeCheck>> {
         let leadership = self.leadership()?;
         let deadline = Instant::now() + RESPONSE_TIME_MAX;
         let state = leadership.store.state();
@@ -30,7 +45,7 @@ impl Dispatcher {
             let session = leadership.liveness().session(node.id).cloned();
             let response = match (session, node.status.state) {
                 (Some(session), _) => session
-                    .request_check(with_hosts)
+                    .request_check(with_hosts, planned_wireguard_port)
                     .ok_or("too many checks are waiting for this node"),
                 (None, NodeState::Down) => Err("the node is down"),
                 (None, NodeState::Disconnected) => {

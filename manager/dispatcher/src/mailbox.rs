@@ -130,6 +130,7 @@ impl Mailbox {
     pub(crate) fn request_check(
         &self,
         with_host: bool,
+        planned_wireguard_port: Option<u16>,
     ) -> Option<oneshot::Receiver<network_check::CheckResult>> {
         let (reply, response) = oneshot::channel();
         {
@@ -137,7 +138,7 @@ impl Mailbox {
             if checks.len() >= network_check::WAITING_MAX {
                 return None;
             }
-            checks.push(network_check::Caller { reply, with_host });
+            checks.push(network_check::Caller { reply, with_host, planned_wireguard_port });
         }
         self.mark(|dirty| dirty.needs_check = true);
         Some(response)

@@ -38,6 +38,8 @@ pub(crate) struct Caller {
     pub(crate) reply: oneshot::Sender<CheckResult>,
     /// Whether to check the host, too.
     pub(crate) with_host: bool,
+    /// See [`HostCheckOrder::planned_wireguard_port`].
+    pub(crate) planned_wireguard_port: Option<u16>,
 }
 
 /// A [`NodeCheck`] without the node's ID and hostname. As there, `problem` is empty on success,
@@ -97,6 +99,7 @@ pub(crate) enum Step {
     SendCheck {
         id: u64,
         with_host: bool,
+        planned_wireguard_port: Option<u16>,
     },
 }
 
@@ -157,6 +160,10 @@ impl Checks {
         Step::SendCheck {
             id: self.last_id,
             with_host: self.waiting.iter().any(|caller| caller.with_host),
+            planned_wireguard_port: self
+                .waiting
+                .iter()
+                .find_map(|caller| caller.planned_wireguard_port),
         }
     }
 
@@ -205,7 +212,10 @@ fn offset_ms(node_time: Timestamp, now: Timestamp) -> i64 {
 }
 
 /// The order to check a host, with the nodes to which it must test its connections.
-pub(crate) fn host_check_order(state: &State) -> HostCheckOrder {
+pub(crate) fn host_check_order(
+    state: &State,
+    planned_wireguard_port: Option<u16>,
+) -> HostCheckOrder {
     let nodes = state.nodes().filter(|node| node.status.state != NodeState::Down);
     let checked = |node: &Arc<Node>| {
         let description = node.description.as_ref();
@@ -221,6 +231,7 @@ pub(crate) fn host_check_order(state: &State) -> HostCheckOrder {
     };
     HostCheckOrder {
         nodes: nodes.map(checked).collect(),
+        planned_wireguard_port,
         data_path_port: state
             .cluster()
             .map_or(DATA_PATH_PORT_DEFAULT, |cluster| cluster.spec.network.data_path_port),

@@ -244,8 +244,9 @@ impl Session {
             self.send_changes(dirty).await?;
             next = self.network_checks.start_check(stale, &self.endpoints);
         }
-        let Step::SendCheck { id, with_host } = next else { return Ok(()) };
-        let host_order = with_host.then(|| network_check::host_check_order(&state));
+        let Step::SendCheck { id, with_host, planned_wireguard_port } = next else { return Ok(()) };
+        let host_order =
+            with_host.then(|| network_check::host_check_order(&state, planned_wireguard_port));
         let order = wire::CheckNetworks { id, host: host_order.as_ref().map(Into::into) };
         self.send(manager_message::Message::CheckNetworks(order)).await
     }

@@ -10,10 +10,12 @@
 mod authority;
 mod bad_tokens;
 mod issue;
+mod port_probe;
 mod rotation;
 mod service;
 mod token_grant;
 
 pub use issue::{IssueError, Issued, issue_restored};
+pub use port_probe::{PortProber, is_port_closed};
 pub use rotation::{BATCH_MAX, RootRotator};
 pub use service::{Options, Signer, has_no_leader, is_in_use, proves_removal};

@@ -23,6 +23,7 @@ use types::{Cluster, NodeId, NodeRole, System};
 use crate::authority::{Authority, SigningRequest};
 use crate::bad_tokens::InvalidTokens;
 use crate::issue::{self, IssueError, Issued, PendingCertificate};
+use crate::port_probe::{self, PortProber};
 use crate::token_grant;
 
 /// Number of attempts if the node object changes at the same time, as in SwarmKit.
@@ -71,6 +72,8 @@ pub struct Options {
     pub tls: Tls,
     /// Shortest lifetime of a certificate: [`identity::NODE_VALIDITY_MIN`], except in tests.
     pub validity_min: Duration,
+    /// `None` admits new nodes without a test of their ports.
+    pub port_prober: Option<Arc<dyn PortProber>>,
     /// Time and random numbers.
     pub system: System,
 }
@@ -91,6 +94,7 @@ pub struct Signer {
     proposer: Arc<dyn Propose>,
     tls: Tls,
     validity_min: Duration,
+    port_prober: Option<Arc<dyn PortProber>>,
     system: System,
     bad_tokens: Arc<Mutex<InvalidTokens>>,
 }
@@ -98,8 +102,8 @@ pub struct Signer {
 impl Signer {
     #[must_use]
     pub fn new(options: Options) -> Self {
-        let Options { store, proposer, tls, validity_min, system } = options;
-        Self { store, proposer, tls, validity_min, system, bad_tokens: Arc::default() }
+        let Options { store, proposer, tls, validity_min, port_prober, system } = options;
+        Self { store, proposer, tls, validity_min, port_prober, system, bad_tokens: Arc::default() }
     }
 
     /// Returns the state on this basis. Decisions about other nodes need `Committed`, because a
@@ -124,6 +128,7 @@ impl Signer {
         }
         let availability = Availability::from(request.availability());
         let key = key_of(&request.csr_pem)?;
+        let mut probe = self.port_prober.as_deref().zip(request.port_probe.as_ref());
         for _ in 0..JOIN_TRIES_MAX {
             let state = self.state(Basis::Committed).await?;
             let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(to_status)?;
@@ -134,6 +139,10 @@ impl Signer {
                     }
                     to_status(refusal)
                 })?;
+            // Only the holder of a valid token can make this manager send packets.
+            if let Some((prober, probe)) = probe.take() {
+                port_probe::check(prober, probe, cluster.spec.network.wireguard_port()).await?;
+            }
             let pending = match grant.replaced_node {
                 Some(id) => issue::replace(&state, id, key, now).map_err(to_status)?,
                 None => {
@@ -255,6 +264,7 @@ impl Ca for Signer {
                 .map(|origin| source_address(origin).to_canonical().to_string())
                 .unwrap_or_default(),
             is_mesh: state.is_mesh(),
+            encrypt_all: cluster.spec.network.encrypt_all,
             data_path_port: Some(cluster.spec.network.data_path_port.into()),
             wireguard_port: cluster.spec.network.wireguard_port.map(u32::from),
         }))

@@ -78,9 +78,16 @@ impl State {
             return Ok(());
         }
         if let Some(purpose) = self.reserved_purpose(port) {
+            let number = port.published_port;
+            let remedy = if port.protocol == Protocol::Udp && number == self.wireguard_port() {
+                let other = number.checked_add(1).unwrap_or(WIREGUARD_PORT_DEFAULT);
+                format!("move those with `swarmctl update --wireguard-port {other}`, or ")
+            } else {
+                String::new()
+            };
             return conflict(format!(
-                "port {}/{} is reserved for {purpose}: publish another port",
-                port.published_port, port.protocol
+                "port {number}/{} is reserved for {purpose}: {remedy}publish another port",
+                port.protocol
             ));
         }
         let mut holders = self.allocations().port_holders(port.protocol, port.published_port);
@@ -98,6 +105,11 @@ impl State {
         ))
     }
 
+    fn wireguard_port(&self) -> u16 {
+        self.cluster()
+            .map_or(WIREGUARD_PORT_DEFAULT, |cluster| cluster.spec.network.wireguard_port())
+    }
+
     /// The purpose of a port that nodes use to communicate with each other. Publishing it would
     /// disconnect nodes, even those without a task of the service.
     pub(crate) fn reserved_purpose(&self, port: &PublishedPort) -> Option<&'static str> {
@@ -107,9 +119,6 @@ impl State {
             address.is_ok_and(|address| address.port() == number)
         };
         let is_data_path_port = |cluster: &Cluster| cluster.spec.network.data_path_port == number;
-        let wireguard_port = self
-            .cluster()
-            .map_or(WIREGUARD_PORT_DEFAULT, |cluster| cluster.spec.network.wireguard_port());
         match port.protocol {
             Protocol::Tcp if number == IMAGE_PORT => Some("image transfer"),
             Protocol::Tcp => {
@@ -117,7 +126,7 @@ impl State {
                 managers.any(listens_on_port).then_some("managers")
             }
             Protocol::Udp if number == GOSSIP_PORT => Some("gossip"),
-            Protocol::Udp if number == wireguard_port => Some("encrypted networks"),
+            Protocol::Udp if number == self.wireguard_port() => Some("encrypted networks"),
             Protocol::Udp => {
                 let is_reserved = self.cluster().is_some_and(|cluster| is_data_path_port(cluster));
                 is_reserved.then_some("overlay networks")

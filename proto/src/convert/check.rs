@@ -24,7 +24,9 @@ messages! {
         kind, description;
         network = network_id
     }
-    default HostCheckOrder = dispatcher::HostCheckOrder { nodes, data_path_port }
+    default HostCheckOrder = dispatcher::HostCheckOrder {
+        nodes, data_path_port, planned_wireguard_port,
+    }
     required CheckedNode = dispatcher::CheckedNode {
         data_path, other_manager_addrs;
         node = node_id, manager = manager_addr

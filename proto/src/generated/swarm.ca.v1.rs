@@ -24,6 +24,9 @@ pub struct GetRootCertificateResponse {
     /// The UDP port of WireGuard. Absent means 51820.
     #[prost(uint32, optional, tag = "240")]
     pub wireguard_port: ::core::option::Option<u32>,
+    /// Whether all overlay networks are encrypted. Such a manager answers a `PortProbe`.
+    #[prost(bool, tag = "241")]
+    pub encrypt_all: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReissueNodeCertificateRequest {
@@ -43,6 +46,19 @@ pub struct IssueNodeCertificateRequest {
     /// Only for new nodes.
     #[prost(enumeration = "super::super::objects::v1::Availability", tag = "3")]
     pub availability: i32,
+    /// Only for new nodes. The manager refuses the node unless the probe returns.
+    #[prost(message, optional, tag = "240")]
+    pub port_probe: ::core::option::Option<PortProbe>,
+}
+/// Tests the UDP port of WireGuard in both directions. The manager sends `payload` to that port of
+/// the joining machine, which sends it back to the same port of the manager.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PortProbe {
+    /// The data path addresses of the joining machine.
+    #[prost(string, repeated, tag = "1")]
+    pub addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub payload: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IssueNodeCertificateResponse {

@@ -1820,6 +1820,9 @@ pub struct VerifyNetworksRequest {
     /// Also check the machines and their connections to each other.
     #[prost(bool, tag = "2")]
     pub with_hosts: bool,
+    /// Check instead whether the machines could use this UDP port for WireGuard.
+    #[prost(uint32, optional, tag = "240")]
+    pub planned_wireguard_port: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VerifyNetworksResponse {

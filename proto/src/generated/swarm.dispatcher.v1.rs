@@ -380,6 +380,9 @@ pub struct HostCheckOrder {
     /// UDP port of VXLAN.
     #[prost(uint32, tag = "2")]
     pub data_path_port: u32,
+    /// The UDP port that WireGuard is about to need. It is checked instead of the present one.
+    #[prost(uint32, optional, tag = "240")]
+    pub planned_wireguard_port: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckedNode {

@@ -115,6 +115,7 @@ fn host_check_order_roundtrips() {
             other_manager_addrs: vec!["[2001:db8::1]:2377".parse().unwrap()],
         }],
         data_path_port: 4789,
+        planned_wireguard_port: Some(51_821),
     };
     let message = dispatcher::HostCheckOrder::from(&order);
     assert_eq!(HostCheckOrder::try_from(message), Ok(order));

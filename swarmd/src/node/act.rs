@@ -19,6 +19,7 @@ use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCaus
 use super::repair;
 use crate::Error;
 use crate::address::advertise::{self, bind_listener};
+use crate::address::port_probe;
 use crate::node::certificate::{self, Issued, RenewError};
 use crate::node::dialer::{AgentDialer, reachable_addr};
 use crate::node::disk;
@@ -346,6 +347,7 @@ impl NodeActor {
                 &self.environment,
             ))),
             nodes: Arc::new(self.environment.peers.clone()),
+            port_prober: self.environment.wireguard.map(|_| port_probe::prober(&self.settings)),
             containers: self.environment.containers.clone(),
             events: self.environment.events.clone(),
             answers_gossip: Arc::new(move |node| networks.answers(node)),

@@ -30,6 +30,7 @@ use types::Timestamp;
 use types::node::{Availability, ManagerAddresses};
 
 use crate::Error;
+use crate::address::port_probe::{Responder, Target};
 
 /// Time limit for an attempt to join. The wait for the node to become ready has it too.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -55,9 +56,10 @@ pub(crate) struct Issued {
     pub(crate) manager_addresses: Vec<ManagerAddresses>,
 }
 
-/// Decides from the first response of a manager whether this machine can join its cluster.
+/// Decides from the first response of a manager whether this machine can join its cluster, and
+/// whether a port must be tested first.
 pub(crate) type JoinCheck<'a> =
-    &'a (dyn Fn(&GetRootCertificateResponse) -> Result<(), Error> + Sync);
+    &'a (dyn Fn(&GetRootCertificateResponse) -> Result<Option<Target>, Error> + Sync);
 
 /// Joins the cluster of `token` through the manager at `addr`. Also returns its first response.
 ///
@@ -116,7 +118,10 @@ async fn join_once(
     if !token.matches_bundle(bundle.as_bytes()) {
         return Err(Error::RootMismatch { addr: addr.to_owned() });
     }
-    check(&introduction)?;
+    let mut responder = match check(&introduction)? {
+        Some(target) => Responder::bind(target).await?,
+        None => None,
+    };
     let roots = RootBundle::from_pem(bundle)?;
     let pinned = pinned_channel(addr, &roots).await.map_err(unreachable_at(addr))?;
     let key = PrivateKey::generate()?;
@@ -124,9 +129,24 @@ async fn join_once(
         csr_pem: key.csr_pem()?,
         token: token.reveal().to_string(),
         availability: objects::Availability::from(availability).into(),
+        port_probe: responder.as_ref().map(Responder::request),
     };
-    let issued =
-        CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused(addr))?;
+    let client = CaClient::new(pinned);
+    let issuing = client.issue_node_certificate(request);
+    let response = match &mut responder {
+        Some(responder) => tokio::select! {
+            response = issuing => response,
+            never = responder.respond() => match never {},
+        },
+        None => issuing.await,
+    };
+    if response.as_ref().is_err_and(manager::signer::is_port_closed)
+        && let Some(responder) = &responder
+        && let Some(error) = responder.own_problem().await
+    {
+        return Err(error);
+    }
+    let issued = response.map_err(refused(addr))?;
     let identity = Identity::new(key, &issued.chain_pem, roots)?;
     // The node has joined by now, so an unreadable list is no reason to fail.
     let lists = issued.manager_addresses.into_iter().filter_map(|list| list.try_into().ok());

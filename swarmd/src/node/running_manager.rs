@@ -71,6 +71,7 @@ pub(crate) struct Context {
     pub(crate) nodes: Arc<dyn manager::NodeDialer>,
     /// Whether the machine of a node answers gossip, which continues without its daemon.
     pub(crate) answers_gossip: manager::Answers,
+    pub(crate) port_prober: Option<Arc<dyn manager::signer::PortProber>>,
     pub(crate) containers: ContainerRouter,
     pub(crate) events: EventSource,
     pub(crate) backups: BackupsServer,
@@ -106,6 +107,7 @@ impl RunningManager {
             secret_drivers: context.secret_drivers,
             registry: context.image_registry,
             own_images: Some(context.own_images),
+            port_prober: context.port_prober,
             system: System::host(),
         };
         let manager = Manager::start(parts, bootstrap).await?;

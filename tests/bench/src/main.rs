@@ -196,6 +196,14 @@ fn swarm(programs: &Programs, size: SwarmSize) -> Result<Lab> {
     swarm_with(programs, size, &[])
 }
 
+/// Like [`swarm`], but its overlay networks are not encrypted.
+fn plain_swarm(programs: &Programs, size: SwarmSize) -> Result<Lab> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    lab.form_swarm_with(size.managers, size.workers, &[harness::lab::NO_ENCRYPTION])?;
+    lab.load_example("1")?;
+    Ok(lab)
+}
+
 /// Creates a swarm with only the image `busybox:1` on all nodes.
 fn busybox_swarm(programs: &Programs, size: SwarmSize) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;

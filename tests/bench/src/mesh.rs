@@ -13,7 +13,7 @@ use harness::{Lab, LabOptions, Namespace, Node, Programs, eventually};
 use crate::results::Results;
 use crate::throughput::{rates, start_tasks};
 use crate::transfer::round_trip;
-use crate::{SwarmSize, swarm};
+use crate::{SwarmSize, plain_swarm};
 
 /// The networks alternate this often, so that other load on the machine affects all of them.
 const ROUNDS: usize = 3;
@@ -43,7 +43,7 @@ fn compare_networks(programs: &Programs, results: &mut Results) -> Result<()> {
     let size = SwarmSize { managers: 1, workers: 1 };
     let mesh_lab = mesh(programs, size)?;
     mesh_lab.load_example("1")?;
-    let plain_lab = swarm(programs, size)?;
+    let plain_lab = plain_swarm(programs, size)?;
     let mut networks =
         vec![("mesh", start_tasks(&mesh_lab)?), ("mesh.plain", start_tasks(&plain_lab)?)];
     // These machines have no daemon, whose nftables rules would slow wireguard-go down.

@@ -8,7 +8,7 @@ use harness::{Lab, Namespace, Node, Probe, Programs};
 
 use crate::results::{Results, milliseconds};
 use crate::transfer::{request_times, throughput};
-use crate::{SwarmSize, swarm};
+use crate::{SwarmSize, plain_swarm};
 
 const RUNS: usize = 3;
 const RUN_TIME: Duration = Duration::from_secs(1);
@@ -17,10 +17,10 @@ const WARM_UP_TIME: Duration = Duration::from_millis(200);
 /// The first three bytes of the manually created network, which does not overlap with the lab's.
 const VXLAN_PREFIX: &str = "10.97.1";
 
-/// Compares an overlay network with a manually created VXLAN. The VXLAN connects machines without a
+/// Compares a plain overlay network with a manually created VXLAN. The VXLAN connects machines without a
 /// daemon, because the daemon's nftables rules would slow it down too.
 pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, SwarmSize { managers: 1, workers: 1 })?;
+    let lab = plain_swarm(programs, SwarmSize { managers: 1, workers: 1 })?;
     let mut lab_without_daemons = Lab::new(harness::LabOptions::new(programs.clone()))?;
     lab_without_daemons.add_node()?;
     lab_without_daemons.add_node()?;

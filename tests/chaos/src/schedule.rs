@@ -56,6 +56,12 @@ impl Schedule {
         // The managers are not behind NAT, and one more node must be able to become a manager.
         (self.seed.is_multiple_of(2) && self.nodes > 4).then(|| self.nodes - 1)
     }
+
+    /// With every fourth seed, the swarm declines to encrypt all networks.
+    #[must_use]
+    pub fn encrypts_all(&self) -> bool {
+        self.seed % 4 != 3
+    }
 }
 
 /// The application's version that a step deploys. Version 1 runs first, so step 0 deploys 2.

@@ -27,6 +27,11 @@ const AUTOCONF_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd79, 0, 0, 0, 0, 0, 0, 0);
 
 /// The variable that is set on an emulated machine, which is too slow for a heartbeat every second.
 pub const EMULATED_VAR: &str = "SWARM_TEST_EMULATED";
+/// If this variable is set, new swarms without a mesh decline encryption, so that a benchmark shows
+/// its cost.
+const PLAIN_VAR: &str = "SWARM_BENCH_PLAIN";
+/// The option of `init` with which overlay networks are only encrypted on request.
+pub const NO_ENCRYPTION: &str = "--no-encrypt-all";
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const MANAGER_PORT: u16 = 2377;
@@ -313,6 +318,10 @@ impl Lab {
         let mut init = [&["init", "--advertise-addr", &advertise], options].concat();
         if std::env::var_os(EMULATED_VAR).is_some() {
             init.push("--dispatcher-heartbeat=10s");
+        }
+        let has_chosen = options.iter().any(|option| ["--mesh", NO_ENCRYPTION].contains(option));
+        if std::env::var_os(PLAIN_VAR).is_some() && !has_chosen {
+            init.push(NO_ENCRYPTION);
         }
         self.nodes[0].ctl(&init)?;
         for index in 1..managers + workers {

@@ -53,7 +53,8 @@ pub use programs::Programs;
 pub use random::Random;
 pub use rustix::process::Signal;
 pub use setup::{
-    RAFT_TIMING, finish, lab, lab_on, lab_with, lab_with_busybox, swarm, with_environment,
+    RAFT_TIMING, finish, lab, lab_on, lab_with, lab_with_busybox, plain_swarm, swarm,
+    with_environment,
 };
 pub use test_machine::{
     Namespace, TIMEOUT, busybox, capture, cgroup, disk, eventually, has_containers, has_namespaces,

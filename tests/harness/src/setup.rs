@@ -70,8 +70,18 @@ pub fn lab_with_busybox(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> 
 /// If the machine supports labs, but creating one fails.
 #[must_use]
 pub fn swarm(managers: usize, workers: usize) -> Option<Lab> {
+    swarm_with(managers, workers, &[])
+}
+
+/// Like [`swarm`], but overlay networks are only encrypted on request.
+#[must_use]
+pub fn plain_swarm(managers: usize, workers: usize) -> Option<Lab> {
+    swarm_with(managers, workers, &[crate::lab::NO_ENCRYPTION])
+}
+
+fn swarm_with(managers: usize, workers: usize, init_options: &[&str]) -> Option<Lab> {
     let mut lab = lab()?;
-    lab.form_swarm(managers, workers).expect("a new lab can form a swarm");
+    lab.form_swarm_with(managers, workers, init_options).expect("a new lab can form a swarm");
     lab.wait_nodes_ready(managers + workers);
     lab.load_example("1").expect("the image is loaded");
     Some(lab)

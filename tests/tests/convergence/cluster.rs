@@ -111,6 +111,10 @@ impl LeaderRequests for Manager {
         None
     }
 
+    async fn check_wireguard_port(&self, _port: u16) -> Result<Vec<NodeCheck>, Error> {
+        Ok(vec![])
+    }
+
     async fn check_networks(&self, _with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         Ok(vec![])
     }

@@ -292,10 +292,32 @@ impl Reconciler {
         }
         let inputs = self.input_updates.borrow_and_update().clone();
         if inputs.is_some() {
-            self.received_inputs = inputs;
+            let earlier = std::mem::replace(&mut self.received_inputs, inputs);
             self.derive_inputs();
             self.advance();
+            if let Some(earlier) = earlier {
+                self.adapt_to_encryption(&earlier);
+            }
         }
+    }
+
+    /// Gives running containers the smaller MTU of networks that were not encrypted `earlier`.
+    fn adapt_to_encryption(&mut self, earlier: &NetworkInputs) {
+        let Some(inputs) = &self.inputs else { return };
+        let was_plain = |id| earlier.network(id).is_some_and(|network| !network.spec.encrypted);
+        let networks = inputs.endpoints.networks.values();
+        let is_changed =
+            networks.filter(|network| network.spec.encrypted).any(|network| was_plain(network.id));
+        if !is_changed {
+            return;
+        }
+        for record in self.reservations.records.running() {
+            if let Err(error) = self.connect(&record) {
+                log_error(&error);
+            }
+        }
+        // Only a pass adapts the route to the ingress network.
+        self.schedule.pass_soon();
     }
 
     /// Uses the received inputs as far as they do not conflict with the machine's addresses, and

@@ -25,6 +25,7 @@ use netlink_packet_wireguard::{
 };
 use rustix::io::Errno;
 use tunnel::{DesiredTunnels, PrivateKey, PublicKey, tunnel_address};
+use types::finding::{Check, Finding};
 
 use crate::message::{self, LinkState};
 use crate::mtu::VXLAN_IPV4_BYTES;
@@ -81,6 +82,19 @@ pub fn apply(desired: &DesiredTunnels) -> Result<bool, Error> {
     let result =
         if desired.networks.is_empty() { remove().map(|()| false) } else { configure(desired) };
     result.map_err(Error::kernel("configure the WireGuard device swarm-wg"))
+}
+
+impl Wireguard {
+    /// An error if this machine lacks the device that tunnels need.
+    #[must_use]
+    pub fn missing_device(self) -> Option<Finding> {
+        let error = (self == Self::UserSpace).then(tunnel::check_devices)?.err()?;
+        Some(Finding::error(
+            Check::Kernel,
+            format!("encrypted networks cannot work on this machine: {error}"),
+            "if it is a container, pass the device to it, with `pct set ID --dev0 /dev/net/tun` in Proxmox",
+        ))
+    }
 }
 
 /// Whether the node's device in the kernel is up, and thus has its UDP port. Blocks.

@@ -20,6 +20,10 @@ const ELECTION_TICK: u64 = 10;
 const HEARTBEAT_TICK: u64 = 1;
 /// Prefix length of the subnets in a pool, if the request does not set one.
 pub const SUBNET_SIZE_DEFAULT: u8 = 24;
+/// With the value `false`, this label of a new swarm declines the encryption of all its networks.
+const ENCRYPT_ALL_LABEL: &str = "swarm.encrypt-all";
+/// The same for `docker swarm init`, which sends no labels, but the headers in `DOCKER_CUSTOM_HEADERS`.
+pub const ENCRYPT_ALL_HEADER: &str = "Swarm-Encrypt-All";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -230,9 +234,9 @@ pub struct Init {
 }
 
 impl Init {
-    /// The settings of the new swarm.
-    pub fn spec(&self) -> Result<ClusterSpec, Error> {
-        let mut spec = ClusterSpec::default();
+    /// The settings of the new swarm. `encrypt_all` is the value of [`ENCRYPT_ALL_HEADER`].
+    pub fn spec(&self, encrypt_all: Option<&str>) -> Result<ClusterSpec, Error> {
+        let mut spec = ClusterSpec::of_new_swarm();
         self.spec.clone().apply(&mut spec)?;
         // Docker's API has this flag both in the request and in its spec.
         spec.autolock_managers |= self.auto_lock_managers;
@@ -244,10 +248,19 @@ impl Init {
                 Err(Error::field("DefaultAddrPool", problem))
             }
         });
-        let defaults = ClusterNetworkSpec::default();
+        let defaults = spec.network;
+        let label =
+            spec.labels.get(ENCRYPT_ALL_LABEL).map(|value| (ENCRYPT_ALL_LABEL, value.as_str()));
+        let encrypt_all = match label.or(encrypt_all.map(|value| (ENCRYPT_ALL_HEADER, value))) {
+            Some((field, value)) => value.parse().map_err(|_| {
+                Error::field(field, format!("{value:?} is not valid: use true or false"))
+            })?,
+            None => defaults.encrypt_all,
+        };
         spec.network = ClusterNetworkSpec {
             pools: pools.collect::<Result<_, _>>()?,
             data_path_port: non_default(self.data_path_port).unwrap_or(defaults.data_path_port),
+            encrypt_all,
             ..defaults
         };
         Ok(spec)
@@ -264,4 +277,28 @@ pub struct Join {
     pub remote_addrs: Vec<String>,
     pub join_token: String,
     pub availability: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_swarm_encrypts_unless_a_label_or_a_header_declines() {
+        for (label, header, expected) in [
+            (None, None, Some(true)),
+            (Some("false"), None, Some(false)),
+            (None, Some("false"), Some(false)),
+            (Some("true"), Some("false"), Some(true)),
+            (Some("no"), None, None),
+            (None, Some(""), None),
+        ] {
+            let mut init = Init::default();
+            init.spec
+                .labels
+                .extend(label.map(|value| (ENCRYPT_ALL_LABEL.to_owned(), value.to_owned())));
+            let encrypts = init.spec(header).ok().map(|spec| spec.network.encrypt_all);
+            assert_eq!(encrypts, expected, "{label:?} {header:?}");
+        }
+    }
 }

@@ -4,9 +4,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 
 use types::finding::{Check, Finding};
-use types::network::{
-    DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT, WIREGUARD_PORT_DEFAULT,
-};
+use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT, IMAGE_PORT, MANAGER_PORT_DEFAULT};
 
 #[derive(Clone, Copy)]
 enum Protocol {
@@ -22,12 +20,11 @@ const NEEDED_PORTS: [(u16, Protocol); 4] = [
 ];
 
 /// Checks that the ports of a node are free. This is not part of [`crate::check`], because a
-/// running daemon occupies them itself.
+/// running daemon occupies them itself. WireGuard has no fixed port: a new swarm chooses a free one.
 #[must_use]
 pub fn check_ports() -> Vec<Finding> {
     let in_use = NEEDED_PORTS.into_iter().filter(|(port, protocol)| is_in_use(*port, *protocol));
-    let findings = in_use.map(|(port, protocol)| finding(port, protocol));
-    findings.chain(check_wireguard_port(WIREGUARD_PORT_DEFAULT)).collect()
+    in_use.map(|(port, protocol)| finding(port, protocol)).collect()
 }
 
 /// Reports that a program has this port for WireGuard. The caller knows whether that can be the
@@ -45,7 +42,7 @@ pub fn check_wireguard_port(port: u16) -> Option<Finding> {
             ),
             format!(
                 "move that program (see `wg show` and `ss -lunp 'sport = :{port}'`) to another \
-                 port, or create the swarm with `swarmctl init --wireguard-port PORT`"
+                 port, or move the swarm with `swarmctl update --wireguard-port PORT` on a manager"
             ),
         )
     })

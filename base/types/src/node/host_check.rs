@@ -24,6 +24,31 @@ pub struct HostCheckOrder {
     pub nodes: Vec<CheckedNode>,
     /// UDP port of VXLAN.
     pub data_path_port: u16,
+    /// The UDP port that WireGuard is about to need. It is checked instead of the present one.
+    pub planned_wireguard_port: Option<u16>,
+}
+
+/// Says how to open a UDP port on a machine for `sources`, or for everyone if there are none. The
+/// packets may also be dropped outside of the machine, even if it has a `firewall`.
+#[must_use]
+pub fn opening_advice(firewall: Option<Firewall>, port: u16, sources: &[IpAddr]) -> String {
+    let port = format!("{port}/udp");
+    let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();
+    let command = |firewall: Firewall| {
+        let commands = sources.iter().map(|source| firewall.command(&[&port], Some(source)));
+        commands
+            .reduce(|all, next| format!("{all} && {next}"))
+            .unwrap_or_else(|| firewall.command(&[&port], None))
+    };
+    if let Some(firewall) = firewall {
+        let remark = firewall.reboot_remark();
+        return format!(
+            "run `{}` there{remark}, and check the firewall of its provider",
+            command(firewall)
+        );
+    }
+    let callers = if sources.is_empty() { "everyone".to_owned() } else { sources.join(", ") };
+    format!("allow {port} from {callers} in its firewall and in that of its provider")
 }
 
 /// Packets that do not arrive at another node.

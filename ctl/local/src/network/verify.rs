@@ -49,8 +49,10 @@ impl Verify {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let control = host.connect().await?.control();
         // An empty key selects all networks.
-        let request =
-            VerifyNetworksRequest { key: self.network.unwrap_or_default(), with_hosts: false };
+        let request = VerifyNetworksRequest {
+            key: self.network.unwrap_or_default(),
+            ..VerifyNetworksRequest::default()
+        };
         let response = control.verify_networks(request).await?;
         let reports =
             response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<Vec<_>, _>>()?;

@@ -17,7 +17,6 @@ use proto::daemon::{ForceNewClusterRequest, InitRequest, InitResponse, LeaveRequ
 use types::ClusterSpec;
 use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
-use types::network::WIREGUARD_PORT_DEFAULT;
 
 use super::{force_new_cluster, join_instructions, unlock_instructions};
 
@@ -80,21 +79,21 @@ pub(crate) struct Init {
     /// UDP port for data path traffic [default: 4789]
     #[arg(long, value_name = "PORT")]
     data_path_port: Option<u16>,
-    /// UDP port for encrypted networks and the mesh, on all nodes [default: 51820]
+    /// UDP port for encrypted networks and the mesh, on all nodes [default: 51820, or the next free one]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     wireguard_port: Option<u16>,
-    /// Encrypt traffic between nodes on all overlay networks; the default for a MACHINE
+    /// Encrypt traffic between nodes on all overlay networks, which is the default
     #[arg(long)]
     encrypt_all: bool,
-    /// Connect all nodes through WireGuard, so that workers need no open port; implies --encrypt-all,
-    /// and is the default for a MACHINE with a public address
+    /// Connect all nodes through WireGuard, so that workers need no open port; the default
+    /// for a MACHINE with a public address
     #[arg(long)]
     mesh: bool,
     /// Do not use a mesh, although the address of the MACHINE is public
     #[arg(long, requires = "machine", conflicts_with = "mesh")]
     no_mesh: bool,
-    /// Do not encrypt all networks of a MACHINE, for example because a VPN does that
-    #[arg(long, requires = "machine", conflicts_with_all = ["mesh", "encrypt_all"])]
+    /// Only encrypt networks with the option `encrypted`, for example because a VPN protects the others
+    #[arg(long, conflicts_with_all = ["mesh", "encrypt_all"])]
     no_encrypt_all: bool,
     /// Task history limit per slot, including the running task; negative keeps all [default: 5]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
@@ -115,7 +114,7 @@ pub(crate) struct Init {
 
 /// The flags that configure a new swarm. A swarm that `--force-new-cluster` recovers keeps its
 /// settings, so they conflict with that flag.
-const NEW_SWARM_FLAGS: [&str; 14] = [
+const NEW_SWARM_FLAGS: [&str; 15] = [
     "autolock",
     "cert_expiry",
     "external_ca",
@@ -128,6 +127,7 @@ const NEW_SWARM_FLAGS: [&str; 14] = [
     "data_path_port",
     "wireguard_port",
     "encrypt_all",
+    "no_encrypt_all",
     "mesh",
     "task_history_limit",
 ];
@@ -216,7 +216,7 @@ impl Init {
     }
 
     fn request(self) -> InitRequest {
-        let mut spec = ClusterSpec::default();
+        let mut spec = ClusterSpec::of_new_swarm();
         set(&mut spec.node_cert_expiry, self.cert_expiry);
         set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
         set(&mut spec.disconnect_grace, self.disconnect_grace);
@@ -240,11 +240,9 @@ impl Init {
         }
         // Port 0 selects the default.
         set(&mut spec.network.data_path_port, self.data_path_port.filter(|port| *port != 0));
-        // The default is not stored, whether the user names it or not.
-        spec.network.wireguard_port =
-            self.wireguard_port.filter(|port| *port != WIREGUARD_PORT_DEFAULT);
+        spec.network.wireguard_port = self.wireguard_port;
         spec.network.mesh = self.mesh;
-        spec.network.encrypt_all = self.encrypt_all || self.mesh;
+        spec.network.encrypt_all = self.encrypt_all || !self.no_encrypt_all;
         InitRequest {
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr.unwrap_or_default(),

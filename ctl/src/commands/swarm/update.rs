@@ -29,6 +29,7 @@ const NAME_LETTERS_MAX: usize = 64;
   swarmctl update --acme letsencrypt         Get certificates for routes
   swarmctl update --acme-dns cloudflare --acme-dns-secret dns --acme-dns-domain example.com
   swarmctl update --autolock=true            Print the new unlock key
+  swarmctl update --encrypt-all              Encrypt all traffic between nodes
   swarmctl update --log-retention 30d        Keep the logs of removed tasks
   swarmctl update --rotate-data-keys         Re-encrypt the Raft logs
   swarmctl update --trusted-key cosign.pub   Run only signed images
@@ -56,6 +57,14 @@ pub(crate) struct Update {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(help_heading = "Signed images")]
     verify_local_images: Option<bool>,
+    /// Encrypt traffic between nodes on all overlay networks, including the existing ones
+    #[arg(long)]
+    #[arg(help_heading = "Traffic between nodes")]
+    encrypt_all: bool,
+    /// Move encrypted networks and the mesh to this UDP port, on all nodes
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(help_heading = "Traffic between nodes")]
+    wireguard_port: Option<u16>,
     /// Dispatcher heartbeat period
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     #[arg(help_heading = "Lost nodes")]
@@ -122,7 +131,8 @@ impl Update {
             spec.external_cas = with_root(self.external_ca.clone(), &cluster.root_cert_pem);
         }
         self.trusted_keys.apply(&mut spec.trusted_keys)?;
-        if spec == stored && !self.rotate_data_keys {
+        // An interrupted request may have stored `encrypt_all` without changing all networks.
+        if spec == stored && !self.rotate_data_keys && !self.encrypt_all {
             ctl_client::connection::stale::check_confirmed()?;
         } else {
             let request = UpdateClusterRequest {
@@ -178,6 +188,8 @@ impl Update {
         set(&mut spec.snapshot_interval, self.snapshot_interval);
         set(&mut spec.task_history_limit, self.task_history_limit);
         spec.log_retention = self.log_retention.or(spec.log_retention);
+        spec.network.encrypt_all |= self.encrypt_all;
+        spec.network.wireguard_port = self.wireguard_port.or(spec.network.wireguard_port);
         self.routes.apply(&mut spec.routes);
         spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
         spec.notify_secret = self.notify_secret.clone().or(spec.notify_secret);

@@ -2,10 +2,12 @@
 //! Raft logs. With autolock, the unlock key encrypts the data keys, and is needed after a restart.
 
 use types::certificate::AcmeAccount;
-use types::cluster::{ClusterNetworkSpec, Notifications};
+use types::cluster::Notifications;
+use types::feature_level::FEATURE_LEVEL;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
 
+use super::encryption;
 use crate::{ClusterView, ControlApi, Error, validate};
 
 /// Changes to the cluster.
@@ -30,6 +32,7 @@ impl ControlApi {
         let mut notifications = None;
         if let Some((spec, version)) = &mut update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
+            self.check_tunnels(&spec.network, *version).await?;
             account = self.register_acme_account(spec, version).await?;
             self.try_heartbeat(spec).await?;
             self.set_up_dns(spec, version).await?;
@@ -48,6 +51,7 @@ impl ControlApi {
             Ok(())
         })
         .await?;
+        self.encrypt_networks().await?;
         self.cluster()
     }
 
@@ -156,15 +160,11 @@ fn updated_cluster(
         if cluster.meta.version != *version {
             return Err(Error::Stale { object: "the swarm".to_owned() });
         }
-        // A request may omit the mesh and WireGuard's port, which are no settings of Docker.
-        let mesh = spec.network.mesh || cluster.spec.network.mesh;
-        let wireguard_port = spec.network.wireguard_port.or(cluster.spec.network.wireguard_port);
-        if cluster.spec.network
-            != (ClusterNetworkSpec { mesh, wireguard_port, ..spec.network.clone() })
-        {
-            return Err(Error::Precondition(
-                "network settings cannot be changed after the swarm is initialized".to_owned(),
-            ));
+        let network = encryption::updated(&cluster.spec.network, &spec.network)?;
+        if network != cluster.spec.network {
+            // Nodes of the previous release would neither learn of a new port, nor adapt their
+            // running containers to the smaller packets.
+            cluster.feature_level = FEATURE_LEVEL;
         }
         cluster.spec = ClusterSpec {
             // Settings that the request omits keep their values.
@@ -177,7 +177,7 @@ fn updated_cluster(
                 spec.heartbeat_secret.clone(),
                 cluster.spec.heartbeat_secret,
             ),
-            network: cluster.spec.network,
+            network,
             ..spec.clone()
         };
     }

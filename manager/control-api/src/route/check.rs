@@ -140,8 +140,8 @@ pub(crate) fn plaintext_warning(state: &State, spec: &ServiceSpec) -> Option<Str
     if !(is_first_https_route && has_plaintext_ingress) {
         return None;
     }
-    let warning = "HTTPS ends at the proxy: between nodes, requests are plaintext unless the \
-                   ingress network is encrypted";
+    let warning = "HTTPS ends at the proxy: between nodes, requests are plaintext until you run \
+                   `swarmctl update --encrypt-all`";
     Some(warning.to_owned())
 }
 

@@ -131,11 +131,10 @@ fn restore_network(draft: &mut Draft<'_>, earlier: &Network) -> Result<(), Error
         return Ok(());
     }
     // Another network may have its subnets by now, so they are allocated again.
-    draft.create(Object::from(Network {
-        meta: Meta::default(),
-        subnets: vec![],
-        ..earlier.clone()
-    }))
+    let mut recreated = Network { meta: Meta::default(), subnets: vec![], ..earlier.clone() };
+    // The swarm may have been encrypted since then.
+    crate::network::apply_defaults(&draft.state, &mut recreated.spec);
+    draft.create(Object::from(recreated))
 }
 
 /// Restores a secret or config. Its newer versions remain, but the services do not use them.

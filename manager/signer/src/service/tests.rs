@@ -42,6 +42,7 @@ async fn new_fixture() -> Fixture {
         proposer: Arc::new(proposer),
         tls: Tls::new(None).unwrap(),
         validity_min: identity::NODE_VALIDITY_MIN,
+        port_prober: None,
         system: types::System::host(),
     });
     Fixture { signer, worker_token, manager_token }
@@ -76,6 +77,7 @@ fn request(token: &str) -> IssueNodeCertificateRequest {
         csr_pem: new_csr(),
         token: token.to_owned(),
         availability: proto::objects::Availability::Pause.into(),
+        port_probe: None,
     }
 }
 

@@ -168,13 +168,14 @@ impl RequestPath<'_> {
                 is_down
             }
             // Only writes need DNS and an encrypted network. Routed requests need the proxy of the
-            // entry node. In a mesh, that node reaches the tasks of others only through its tunnels.
+            // entry node. If all networks are encrypted, that node needs its tunnels for all requests.
             Effect::NoDatapath => {
                 if fault.kind == FaultKind::PauseDataPath {
                     whole_fault.end = whole_fault.end.min(replaced_at(history, fault));
                 }
-                let has_mesh = history.schedule.node_behind_nat().is_some();
-                self.is_write || ((self.is_routed || has_mesh) && fault.nodes.contains(&self.node))
+                let has_tunnels = history.schedule.encrypts_all();
+                self.is_write
+                    || ((self.is_routed || has_tunnels) && fault.nodes.contains(&self.node))
             }
             Effect::Lossy => true,
             Effect::Container => history.containers.iter().any(|container| {
@@ -260,9 +261,9 @@ mod tests {
     }
 
     #[test]
-    fn pages_need_the_datapath_of_the_entry_node_only_in_a_mesh() {
-        // An even seed means a mesh.
-        for (seed, node, is_excused) in [(2, 4, true), (2, 1, false), (1, 4, false)] {
+    fn pages_need_the_datapath_of_the_entry_node_only_with_encryption() {
+        // The seed 2 means a mesh, 1 the default, and 3 a swarm that declines encryption.
+        for (seed, node, is_excused) in [(2, 4, true), (2, 1, false), (1, 4, true), (3, 4, false)] {
             let is_accepted = accepts(check, |history| {
                 history.schedule.seed = seed;
                 add_fault(history, FaultKind::PauseDataPath, node, 10, 40);

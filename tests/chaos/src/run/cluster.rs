@@ -127,7 +127,7 @@ impl Cluster {
         let mut lab = Lab::new(options)?;
         let hub = Namespace::open(lab.hub().path())?;
         let workers = schedule.nodes.saturating_sub(MANAGERS);
-        let home = hub.inside(|| form_swarm(&mut lab, workers, schedule.node_behind_nat()))?;
+        let home = hub.inside(|| form_swarm(&mut lab, workers, schedule))?;
         for node in 0..MANAGERS + workers {
             super::machine::start_firewall(&lab, node)?;
         }
@@ -331,14 +331,17 @@ impl Cluster {
 fn form_swarm(
     lab: &mut Lab,
     workers: usize,
-    behind_nat: Option<usize>,
+    schedule: &Schedule,
 ) -> Result<Option<(usize, Namespace)>> {
     // With frequent snapshots, a returning manager sometimes has to catch up from one.
     let mut init_flags = vec!["--snapshot-interval", "200"];
     for _ in 0..MANAGERS + workers {
         installation::add_node(lab)?;
     }
-    let Some(index) = behind_nat else {
+    if !schedule.encrypts_all() {
+        init_flags.push(harness::lab::NO_ENCRYPTION);
+    }
+    let Some(index) = schedule.node_behind_nat() else {
         return lab.form_swarm_with(MANAGERS, workers, &init_flags).map(|()| None);
     };
     init_flags.push("--mesh");

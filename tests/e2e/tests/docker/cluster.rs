@@ -20,6 +20,7 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
 
     let init = format!("docker swarm init --advertise-addr {}", node.address());
     assert!(docker.sh(&init).unwrap().contains("docker swarm join"));
+    assert!(node.run("info").contains("Encrypt All Networks: true"));
     let create_web = "printf hidden | docker secret create word -
         docker service create -d --no-resolve-image --name web --secret word busybox:1 \
             /bin/busybox sh -c 'cat /run/secrets/word; echo; sleep 1000'";

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use harness::image::WEB_PORT;
+use harness::lab::NO_ENCRYPTION;
 use harness::{HostOptions, Lab, Node, Probe, Signal, wait_ok, wait_until};
 
 /// Timeout after which a destination counts as unreachable.
@@ -43,7 +44,7 @@ fn assert_address_refused(node: &Node, command: &str, address: &str, reason: &st
 }
 
 /// After invalid attempts, the manager selects its data path by name, and the worker by address.
-fn form_with_data_path(lab: &Lab) {
+fn form_with_data_path(lab: &Lab, encryption: &str) {
     let manager = lab.node(0);
     let worker = lab.node(1);
     let init = format!("init --advertise-addr {}", manager.address());
@@ -52,7 +53,7 @@ fn form_with_data_path(lab: &Lab) {
     // The error for an address of another machine lists those of this one.
     assert_address_refused(manager, &init, "10.88.0.7", "10.88.0.1, ");
     assert_address_refused(manager, &init, "fd88::7", "fd88::1");
-    manager.run(&format!("{init} --data-path-addr data0"));
+    manager.run(&format!("{init} --data-path-addr data0 {encryption}"));
     let token = manager.run("join-token -q worker");
     let join = format!("join --token {} {}", token.trim(), manager.address());
     assert_address_refused(worker, &join, "0.0.0.0", "other nodes cannot reach it");
@@ -71,13 +72,23 @@ fn fetch_through_manager(lab: &Lab) -> Result<String> {
 
 #[test]
 fn container_traffic_uses_the_data_path_address() {
+    check_data_path("--encrypt-all");
+}
+
+#[test]
+fn plain_traffic_uses_the_data_path_address() {
+    check_data_path(NO_ENCRYPTION);
+}
+
+/// `encryption` is the option of `init` that selects it.
+fn check_data_path(encryption: &str) {
     let Some(mut lab) = harness::lab() else { return };
     for _ in 0..2 {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
     add_data_network(&lab);
-    form_with_data_path(&lab);
+    form_with_data_path(&lab, encryption);
     lab.load_example("1").unwrap();
     lab.wait_nodes_ready(2);
     let flags = format!("--constraint node.hostname==n2 --publish {PORT}:{WEB_PORT}");
@@ -93,7 +104,7 @@ fn container_traffic_uses_the_data_path_address() {
         let tunnels = ip(node, &["-d", "link", "show", "type", "vxlan"]);
         let expected_source = format!("local 10.88.0.{number} ");
         let source_count = tunnels.matches(" local ").count();
-        assert!(source_count > 0, "{tunnels}");
+        assert_eq!(source_count > 0, encryption == NO_ENCRYPTION, "{tunnels}");
         assert_eq!(tunnels.matches(&expected_source).count(), source_count, "{tunnels}");
     }
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use harness::capture::{Capture, VXLAN_PORT, WIREGUARD_PORT};
-use harness::image::WEB_PORT;
+use harness::image::{ImageRecipe, WEB_PORT};
+use harness::lab::NO_ENCRYPTION;
+use harness::site::Site;
 use harness::{Lab, Node, Probe, Signal, TIMEOUT, run, uninterrupted, wait_ok, wait_until};
 
 const NODES: usize = 3;
@@ -166,7 +168,7 @@ fn encrypted_networks_never_send_plaintext() {
     let Some(mut lab) = harness::lab_with(&["--wireguard-key-period", "10"]) else { return };
     let capture = lab.outside(Capture::start).unwrap();
     // The tasks of a node must not be replaced while its daemon is stopped.
-    form_swarm(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
+    form_swarm(&mut lab, &["--disconnect-grace", "300s", NO_ENCRYPTION]).unwrap();
     let confidential = marker("secret");
     let plaintext = marker("plaintext");
     let encrypted_tasks =
@@ -270,10 +272,10 @@ fn check_capture(lab: &Lab, capture: &Capture, confidential: &str, plaintext: &s
 }
 
 #[test]
-fn encrypt_all_applies_to_every_network() {
+fn new_swarm_encrypts_every_network() {
     let Some(mut lab) = harness::lab() else { return };
     let capture = lab.outside(Capture::start).unwrap();
-    form_swarm(&mut lab, &["--encrypt-all"]).unwrap();
+    form_swarm(&mut lab, &[]).unwrap();
     let confidential = marker("secret");
     let probes = start_network(&lab, "unmarked", ENCRYPTED_SUBNET, &[]).unwrap();
     wait_all_connected(&probes, ENCRYPTED_SUBNET, &confidential);
@@ -307,4 +309,149 @@ fn encrypt_all_applies_to_every_network() {
             Ok(())
         });
     }
+}
+
+/// Drops the incoming packets to a UDP port of a node, until [`open_ports`].
+fn close_port(node: &Node, port: u16) {
+    let chain = format!("type filter hook input priority 0; udp dport {port} drop;");
+    node.net().run("nft", &format!("table inet test {{ chain in {{ {chain} }}; }}")).unwrap();
+}
+
+fn open_ports(node: &Node) {
+    node.net().run("nft", "delete table inet test").unwrap();
+}
+
+#[test]
+fn link_between_nodes_of_a_new_swarm_shows_nothing() {
+    let Some(mut lab) = harness::lab() else { return };
+    let capture = lab.outside(Capture::start).unwrap();
+    lab.form_swarm(1, 1).unwrap();
+    let manager = lab.node(MANAGER);
+    // Only the manager has the image, which contains this message of busybox.
+    let in_image = "BusyBox is copyrighted by many authors";
+    let archive = lab.dir().join("image.tar");
+    harness::image::write_archive(&ImageRecipe::busybox(), &archive).unwrap();
+    let program = std::fs::read(harness::busybox::PROGRAM).unwrap();
+    assert!(program.windows(in_image.len()).any(|window| window == in_image.as_bytes()));
+    manager.run(&format!("image load -i {}", archive.display()));
+    let [page, logged, name] = ["marked-page", "marked-log", "marked-name"];
+    manager.run("network create net");
+    manager.run("update --route-constraint node.role==manager");
+    let script =
+        format!("echo {page} > /index.html; echo {logged}; exec busybox httpd -f -p 80 -h /");
+    let create = |flags: &str| {
+        let line = format!("service create -d --network net {flags} busybox:1 /bin/busybox sh -c");
+        manager.ctl(&[&harness::words(&line)[..], &[&script]].concat()).unwrap();
+    };
+    create(&format!(
+        "--name {name} --constraint node.role==worker -p 8080:80 --route site.test,port=80,tls=off"
+    ));
+    create("--name client --constraint node.role==manager");
+    let client = &Probe::of_service(&lab, MANAGER, "client", 1).unwrap()[0];
+    wait_until("the page for a task", || {
+        let address = *client.addresses_of(name)?.first().context("no address")?;
+        Ok(client.get(SocketAddr::new(address, 80), "/")?.contains(page))
+    });
+    // The manager is its own visitor, so that only the way to the task crosses the link.
+    wait_until("the page of the route", || {
+        Ok(manager
+            .inside(|| Site::http("site.test").get(manager.address(), "/", &[]))?
+            .contains(page))
+    });
+    manager.wait_printed(&format!("service logs {name}"), logged);
+    for text in [page, logged, name, in_image] {
+        assert_eq!(capture.holding(text), 0, "{text}");
+    }
+    // The capture does see what is not encrypted: the response to a client outside of the swarm.
+    wait_ok("the published port", || lab.fetch(manager.address(), 8080, "/"));
+    wait_until("the captured page", || Ok(capture.holding(page) > 0));
+}
+
+#[test]
+fn machine_only_joins_if_both_ports_are_open() {
+    if !harness::has_package("nft", "nftables") {
+        return;
+    }
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 0).unwrap();
+    let index = lab.add_node().unwrap();
+    let [manager, worker] = [lab.node(MANAGER), lab.node(index)];
+    worker.start_daemon().unwrap();
+    let token = manager.run("join-token -q worker");
+    let join = format!("join --token {} {}", token.trim(), manager.address());
+    for (closed, other, name) in [(worker, manager, "machine"), (manager, worker, "manager")] {
+        close_port(closed, WIREGUARD_PORT);
+        let refusal = worker.refuses(&join, &format!("51820/udp of this {name} do not arrive"));
+        assert!(refusal.errors.contains(&other.address().to_string()), "{refusal:?}");
+        open_ports(closed);
+    }
+    let _vpn = worker.inside(|| Ok(UdpSocket::bind(("0.0.0.0", WIREGUARD_PORT))?)).unwrap();
+    worker.refuses(&join, "swarmctl update --wireguard-port");
+    assert_eq!(manager.run("node ls -q").lines().count(), 1);
+    manager.run("update --wireguard-port 51821");
+    assert_eq!(worker.finish(&join, "").errors, "");
+    lab.wait_nodes_ready(2);
+}
+
+#[test]
+fn running_swarm_is_encrypted_and_frees_its_port_without_a_restart() {
+    if !harness::has_package("nft", "nftables") {
+        return;
+    }
+    let Some(lab) = harness::plain_swarm(2, NODES - 2) else { return };
+    // The requests go to a manager that does not lead.
+    let manager = lab.node(1);
+    let tasks = start_network(&lab, "old", PLAIN_SUBNET, &[]).unwrap();
+    manager.run(&format!("service create -d --name public -p 8081:{WEB_PORT} web:1"));
+    let wait_published = |port: u16| {
+        for node in lab.nodes() {
+            wait_until("a large response from every node", || {
+                Ok(lab.fetch(node.address(), port, "/bytes/100000")?.len() == 100_000)
+            });
+        }
+    };
+    wait_published(8081);
+    wait_all_connected(&tasks, PLAIN_SUBNET, "plain");
+    let address = SocketAddr::new(tasks[1].address_in(PLAIN_SUBNET).unwrap(), PORT + 1);
+    let mut stream = Stream::open(&tasks[0], &tasks[1], address).unwrap();
+    let list_tasks = || {
+        sorted_unique(manager.run("service ps -q old public").lines().map(str::to_owned).collect())
+    };
+    let before = list_tasks();
+
+    close_port(lab.node(2), WIREGUARD_PORT);
+    manager.refuses("update --encrypt-all", "n3: packets from n");
+    assert!(manager.run("info").contains("Encrypt All Networks: false"));
+    open_ports(lab.node(2));
+    manager.run("update --encrypt-all");
+    wait_ok("all nodes to have the change", || manager.ctl(&["network", "verify"]));
+    let capture = lab.outside(Capture::start).unwrap();
+    // This text needs several packets, which must respect the smaller MTU.
+    let confidential = marker("secret");
+    let text = confidential.repeat(100);
+    wait_all_connected(&tasks, PLAIN_SUBNET, &text);
+    stream.echo(&text).unwrap();
+    wait_published(8081);
+
+    // The command in the refusal frees the port for a service.
+    let publish = format!("service create -d --name vpn -p {WIREGUARD_PORT}:{WEB_PORT}/udp web:1");
+    let refusal = manager.refuses(&publish, "reserved for encrypted networks").errors;
+    manager.run(refusal.split('`').nth(1).unwrap().strip_prefix("swarmctl ").unwrap());
+    manager.run(&publish);
+    for node in lab.nodes() {
+        let at = SocketAddr::new(node.address(), WIREGUARD_PORT);
+        wait_ok("the service at the former port", || {
+            lab.outside(|| harness::probe::whoami_udp(at))
+        });
+    }
+    wait_all_connected(&tasks, PLAIN_SUBNET, &text);
+    stream.echo(&text).unwrap();
+    manager.refuses("update --wireguard-port 51820", "service vpn publishes 51820/udp");
+
+    assert_eq!(list_tasks(), before);
+    assert_eq!(capture.holding(&confidential), 0);
+    assert_eq!(
+        capture.senders(VXLAN_PORT, |datagram| datagram.vni().is_some_and(|vni| vni != 0)),
+        [] as [Ipv4Addr; 0]
+    );
 }

@@ -56,7 +56,7 @@ fn wait_reached(client: &Probe, address: IpAddr, server: &Probe) {
 
 #[test]
 fn slot_keeps_its_address_through_an_update_a_move_and_scaling() {
-    let Some(lab) = harness::swarm(1, 1) else { return };
+    let Some(lab) = harness::plain_swarm(1, 1) else { return };
     let keys = "networks: [plain], volumes: ['data:/data']";
     deploy(&lab, keys);
     let clients = clients(&lab);
@@ -114,7 +114,7 @@ fn assert_silenced(old: &Probe, neighbor: &Probe, client: &Probe, subnet: &str) 
 
 #[test]
 fn fixed_address_leaves_a_lost_node_whose_task_is_no_longer_heard() {
-    let Some(lab) = harness::swarm(1, 2) else { return };
+    let Some(lab) = harness::plain_swarm(1, 2) else { return };
     let manager = lab.node(0);
     manager.run("update --dispatcher-heartbeat 500ms --disconnect-grace 2s");
     let allow = |node: usize| {

@@ -146,9 +146,9 @@ fn mesh_works_beside_another_wireguard() {
     let [manager, worker] = [lab.node(0), lab.node(1)];
     let _others = [manager, worker].map(|node| take(node, 51_820).unwrap());
     let init = format!("init --mesh --advertise-addr {}", manager.address());
-    let refusal = manager.refuses(&init, "51820/udp is in use").text();
-    assert!(refusal.contains("--wireguard-port"), "{refusal}");
-    manager.run(&format!("{init} --wireguard-port 51821"));
+    manager.refuses(&format!("{init} --wireguard-port 51820"), "51820/udp is in use");
+    let created = manager.finish(&init, "");
+    assert!(created.errors.contains("so the swarm encrypts on 51821/udp"), "{created:?}");
     assert!(manager.run("info").contains("WireGuard Port: 51821"));
 
     let taken = take(worker, 51_821).unwrap();
@@ -161,6 +161,24 @@ fn mesh_works_beside_another_wireguard() {
     start_connected_tasks(&lab, 2);
     assert!(!is_reported(), "the nodes' own tunnels do not count");
     manager.refuses("service create -d -p 51821:53/udp web:1", "encrypted networks");
+
+    // The mesh moves to another port, which only its manager must open.
+    let tasks = Probe::of_service(&lab, 0, "web", 2).unwrap();
+    manager.refuses("update --wireguard-port 51820", "51820/udp is in use by another program");
+    if !harness::has_package("nft", "nftables") {
+        return;
+    }
+    let close = "table inet test { chain in { type filter hook input priority 0; \
+                 ct state established accept; udp dport 51822 drop; }; }";
+    for node in [manager, worker] {
+        node.net().run("nft", close).unwrap();
+    }
+    manager
+        .refuses("update --wireguard-port 51822", "n1: packets from n2 to 51822/udp do not arrive");
+    manager.net().run("nft", "delete table inet test").unwrap();
+    manager.run("update --wireguard-port 51822");
+    wait_ok("the old port to be free", || take(worker, 51_821));
+    wait_connected(&tasks);
 }
 
 #[test]

@@ -39,8 +39,11 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     shell(manager, &format!("iptables -A {reject}"));
     worker.refuses(&join, "port port=2377 protocol=tcp accept");
     shell(manager, &format!("iptables -D {reject}"));
+    // Without the port of WireGuard, the machine does not join at all.
+    let refusal = worker.refuses(&join, "51820/udp of this machine do not arrive").errors;
+    shell(worker, refusal.split('`').nth(1).unwrap());
     let join_output = worker.finish(&join, "").text();
-    let warning = "iptables blocks 7946/tcp, 7946/udp, 7789/udp, 51820/udp";
+    let warning = "iptables blocks 7946/tcp, 7946/udp, 7789/udp, which";
     assert!(join_output.contains(warning), "{join_output}");
     // The warning ends with a command that opens the ports, with NODES for the other addresses.
     // Before it, a remark names the files that keep the rules for the next boot.
@@ -64,7 +67,7 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     let expected = [
         "iptables -I INPUT -p tcp --dport 80 -j ACCEPT",
         "iptables -I INPUT -p tcp --dport 8080 -j ACCEPT",
-        &format!("iptables -I INPUT -s {} -p udp --dport 51820 -j ACCEPT", manager.address()),
+        &format!("iptables -I INPUT -s {} -p udp --dport 7789 -j ACCEPT", manager.address()),
     ];
     assert_eq!(recommended_commands(manager), expected);
     shell(worker, &expected.join("\n"));

@@ -10,7 +10,8 @@
 //! only short probes      this node reports that path with the size of the missing packets
 //! ```
 //!
-//! In a mesh, one connection through the tunnel to each node replaces the probes.
+//! In a mesh, one connection through the tunnel to each node replaces the probes. Only a port
+//! that the tunnels do not use yet is probed there, at the managers.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -21,6 +22,7 @@ use background::blocking;
 use datapath_client::Datapath;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, future};
+use network::wireguard::Wireguard;
 use rustix::net::{
     AddressFamily, RecvFlags, SocketFlags, SocketType, ipproto, recv, socket_with, sockopt,
 };
@@ -56,6 +58,11 @@ pub(crate) struct PortCheck {
     mesh_peers: Option<Vec<(NodeId, u32)>>,
     vxlan_port: u16,
     wireguard_port: u16,
+    /// Whether the swarm is about to move its tunnels to `wireguard_port`, or to start them there.
+    is_planned: bool,
+    /// Whether a tunnel of this node may have that port.
+    is_present_port: bool,
+    is_manager: bool,
     /// Whether the node has a mesh or knows an encrypted network.
     needs_wireguard: bool,
     /// The ports on which this node serves HTTP routes, such as `80/tcp`.
@@ -155,12 +162,17 @@ impl PortCheck {
                 peer.image_server = None;
             }
         }
+        let present_port = endpoints.map_or(WIREGUARD_PORT_DEFAULT, EndpointTable::wireguard_port);
+        let wireguard_port = order.planned_wireguard_port.unwrap_or(present_port);
         Self {
             node,
             peers,
             mesh_peers,
             vxlan_port: order.data_path_port,
-            wireguard_port: endpoints.map_or(WIREGUARD_PORT_DEFAULT, EndpointTable::wireguard_port),
+            wireguard_port,
+            is_planned: order.planned_wireguard_port.is_some(),
+            is_present_port: wireguard_port == present_port,
+            is_manager: order.nodes.iter().any(|own| own.node == node && own.manager.is_some()),
             needs_wireguard: endpoints.is_some_and(|table| {
                 table.is_mesh() || table.networks.values().any(|network| network.spec.encrypted)
             }),
@@ -168,12 +180,19 @@ impl PortCheck {
         }
     }
 
-    pub(crate) async fn check(self, datapath: Option<&Datapath>) -> HostCheck {
+    pub(crate) async fn check(
+        self,
+        datapath: Option<&Datapath>,
+        wireguard: Option<Wireguard>,
+    ) -> HostCheck {
         let wireguard_port = Some(self.wireguard_port);
         let (taken, mut check) =
             tokio::join!(self.taken_port(datapath), self.clone().check_paths(datapath));
         let is_wireguard_port_taken = taken.is_some();
         check.findings.extend(taken);
+        check
+            .findings
+            .extend(wireguard.filter(|_| self.is_planned).and_then(Wireguard::missing_device));
         HostCheck { wireguard_port, is_wireguard_port_taken, ..check }
     }
 
@@ -186,13 +205,14 @@ impl PortCheck {
         let status = tokio::time::timeout(CONNECT_TIMEOUT, datapath.status()).await.ok()?.ok()?;
         let is_own = status.is_some_and(|status| status.tunnel.is_some())
             || blocking(network::wireguard::is_up).await;
-        (!is_own).then_some(Finding { is_error: self.needs_wireguard, ..finding })
+        (!is_own || !self.is_present_port)
+            .then_some(Finding { is_error: self.needs_wireguard, ..finding })
     }
 
     async fn check_paths(self, datapath: Option<&Datapath>) -> HostCheck {
         let for_thread = self.clone();
         let machine_check = blocking(move || for_thread.check_machine());
-        if let Some(peers) = &self.mesh_peers {
+        if let Some(peers) = self.mesh_peers.as_ref().filter(|_| !self.is_planned) {
             let (check, blocked, (unreached, relayed)) =
                 tokio::join!(machine_check, self.blocked_tcp_paths(), check_mesh(peers, datapath));
             return HostCheck { blocked, unreached, relayed, ..check };
@@ -301,6 +321,16 @@ impl PortCheck {
             .collect();
         while Instant::now() < deadline {
             for (peer, socket) in &sockets {
+                if self.mesh_peers.is_some() {
+                    // A manager behind a NAT is only reached at an address that it advertises.
+                    let advertised = peer.manager.iter().map(SocketAddr::ip);
+                    for address in advertised.chain(peer.manager.first().map(|_| peer.peer_address))
+                    {
+                        let _ =
+                            socket.send_to(&payload[..short_bytes], (address, self.wireguard_port));
+                    }
+                    continue;
+                }
                 for port in self.udp_ports() {
                     let _ = socket.send_to(&payload[..short_bytes], (peer.peer_address, port));
                 }
@@ -329,6 +359,9 @@ impl PortCheck {
                 short.into_iter().chain([probe(self.vxlan_port, Some(peer.packet_bytes))])
             })
             .collect();
+        if self.mesh_peers.is_some() {
+            missing.retain(|probe| self.is_manager && probe.port == self.wireguard_port);
+        }
         let mut packet = vec![0; PACKET_BYTES_MAX];
         while !missing.is_empty() && Instant::now() < deadline {
             // After any error, usually the socket's timeout, the loop continues until the deadline.

@@ -41,6 +41,7 @@ struct TunnelState {
 }
 
 pub(crate) struct Encryption {
+    pub(crate) wireguard: Wireguard,
     public_keys: watch::Receiver<PublicKeys>,
     /// Public keys in the latest description of the node for the managers.
     described: Mutex<PublicKeys>,
@@ -89,7 +90,7 @@ impl Encryption {
             last_change_failed: false,
         };
         tasks.spawn_endless("keys of encrypted networks", sync.run());
-        Self { public_keys, described: Mutex::default(), known, leave_count, state }
+        Self { wireguard, public_keys, described: Mutex::default(), known, leave_count, state }
     }
 
     /// Public keys for other nodes, the preferred one first. Remembers them as described.
@@ -267,8 +268,10 @@ impl TunnelSync {
         };
         let previous = self.applied.replace(desired.clone());
         let vnis_changed = Some(vnis_of(&desired)) != previous.as_ref().map(vnis_of);
+        // A tunnel that moves to another port creates its devices again.
+        let has_moved = previous.is_some_and(|previous| previous.port() != desired.port());
         // The network thread attaches new devices to their bridges, and retries by itself.
-        if (vnis_changed || device == KernelDevice::Created)
+        if (vnis_changed || has_moved || device == KernelDevice::Created)
             && let Err(error) = self.network.reconcile_now().await
         {
             tracing::warn!(%error, "failed to attach tunnel devices, retrying");

@@ -521,7 +521,8 @@ impl NodeNetworks for Networks {
             received.node.map(|node| PortCheck::new(node, &received.data_path, &order, endpoints))
         };
         let Some(port_check) = port_check else { return HostCheck::default() };
-        self.with_closed_ports(port_check.check(self.datapath()).await).await
+        let wireguard = self.services.as_ref().map(|services| services.encryption.wireguard);
+        self.with_closed_ports(port_check.check(self.datapath(), wireguard).await).await
     }
 }
 

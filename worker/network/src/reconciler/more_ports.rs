@@ -23,7 +23,7 @@ use std::sync::Arc;
 use super::Reconciler;
 use super::journal::log_error;
 use crate::desired::additions;
-use crate::inputs::NetworkInputs;
+use crate::encrypted::desired_tunnels;
 use crate::machine::FailedChange;
 use crate::plan::plan;
 use crate::records::Record;
@@ -41,7 +41,7 @@ impl Reconciler {
             let mut interfaces = sandbox.interfaces.iter();
             sandbox.host_ports.is_empty()
                 && !sandbox.blocked.is_any()
-                && interfaces.all(|interface| self.is_prepared(interface, inputs, last_applied))
+                && interfaces.all(|interface| self.is_prepared(interface, last_applied))
         };
         if !sandboxes.iter().all(needs_only_ports) {
             return None;
@@ -64,19 +64,30 @@ impl Reconciler {
             basis.add_containers(new);
         }
         self.published.add_sandboxes(&sandboxes);
+        self.add_to_tunnels(&sandboxes);
         Some(applied.inspect_err(log_error).unwrap_or_default())
     }
 
+    /// Updates the tunnels if a new container is on an encrypted network, because they list each
+    /// endpoint.
+    fn add_to_tunnels(&self, new: &[&Sandbox]) {
+        let Some(inputs) = &self.inputs else { return };
+        let interfaces = new.iter().flat_map(|sandbox| &sandbox.interfaces);
+        let mut networks = interfaces.filter_map(|interface| inputs.network(interface.network?));
+        if networks.any(|network| network.spec.encrypted) {
+            let running = self.reservations.records.running();
+            let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
+            self.filter.encryption.publish(desired_tunnels(self.context(inputs, &sandboxes)));
+        }
+    }
+
     /// Whether the node has the bridge and the rules for an interface, because one alike exists.
-    fn is_prepared(&self, new: &Interface, inputs: &NetworkInputs, state: &KernelState) -> bool {
-        // Encrypted networks are excluded, because their tunnels list each endpoint.
-        let network = new.network.and_then(|id| inputs.network(id));
-        let is_encrypted = network.is_some_and(|network| network.spec.encrypted);
+    fn is_prepared(&self, new: &Interface, state: &KernelState) -> bool {
         let records = self.reservations.records.all().values();
         let mut others = records.flat_map(|record| &record.sandbox.interfaces);
         let exists =
             |other: &Interface| other.port().is_some_and(|port| state.links.contains_key(port));
-        !is_encrypted && others.any(|other| is_alike(new, other) && exists(other))
+        others.any(|other| is_alike(new, other) && exists(other))
     }
 }
 

@@ -157,6 +157,11 @@ fn open_control(path: &Path) -> io::Result<File> {
     })
 }
 
+/// Fails if this machine cannot create the devices of tunnels.
+pub fn check_devices() -> io::Result<()> {
+    open_control(Path::new(CONTROL_PATH)).map(drop)
+}
+
 /// Creates the device file with the permissions that the kernel gives it.
 fn create_control(path: &Path) -> io::Result<()> {
     if let Some(directory) = path.parent() {

@@ -32,6 +32,7 @@ mod vxlan;
 
 use std::net::IpAddr;
 
+pub use device::check_devices;
 pub use engine::{Counters, Tunnel};
 pub use peers::{PrivateKey, PublicKey};
 pub use types::network::tunnel_address;

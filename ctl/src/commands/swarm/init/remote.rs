@@ -187,8 +187,7 @@ fn choose_addresses(flags: &mut Init, Addresses { local, translated, beside_vpn 
     if advertised.is_some() && advertised == translated && flags.data_path_addr.is_none() {
         flags.data_path_addr = local.map(|address| address.to_string());
     }
-    flags.encrypt_all = !flags.no_encrypt_all;
-    flags.mesh |= flags.encrypt_all && !flags.no_mesh && advertised.is_some_and(is_public);
+    flags.mesh |= !flags.no_encrypt_all && !flags.no_mesh && advertised.is_some_and(is_public);
 }
 
 /// The IP address in a flag, which can have a port. `None` for the name of an interface.

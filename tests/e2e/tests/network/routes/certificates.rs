@@ -98,7 +98,8 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     assert_eq!(authority.count("POST"), 0, "no request before the user's consent");
     manager.run(&authority.consent); // Makes the swarm order its certificates from Pebble.
     manager.wait_printed(&deploy.replacen("deploy", "plan", 1), HOST);
-    manager.wait_printed(&deploy, "between nodes, requests are plaintext");
+    let deployed = manager.finish(&deploy, "");
+    assert!(deployed.code == 0 && !deployed.errors.contains("plaintext"), "{deployed:?}");
 
     let http_status = || {
         lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[])).unwrap().status

@@ -19,6 +19,7 @@ mod first_message;
 mod forward;
 mod local;
 mod permitted;
+mod reader;
 mod response;
 mod session;
 

@@ -38,11 +38,15 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     // The comment of an image is that of its newest step, such as the message of a commit.
     let comment = history.last().map_or("", |entry| &entry.comment);
     let origin = request.api.machine.images.origin(details.id);
-    ok(&wire::inspection(&details, comment, origin))
+    ok(&request.shown(&wire::inspection(&details, comment, origin)))
 }
 
 pub(crate) async fn history(request: Request) -> Answer {
-    let (details, history) = details_and_history(&request).await?;
+    let (details, mut history) = details_and_history(&request).await?;
+    // A step has its command, and the values of the build's arguments.
+    for entry in history.iter_mut().filter(|_| request.is_of_reader()) {
+        types::task::HIDDEN.clone_into(&mut entry.created_by);
+    }
     ok(&wire::history(&details, history))
 }
 

@@ -48,6 +48,19 @@ impl Request {
         self.params.first().map_or("", String::as_str)
     }
 
+    pub(crate) fn is_of_reader(&self) -> bool {
+        self.origin.peer.caller() == transport::authorize::Caller::Reader
+    }
+
+    /// The description of an image or a volume. For a reader, it lacks what can be a password.
+    pub(crate) fn shown(&self, description: &impl serde::Serialize) -> Value {
+        let mut document = serde_json::json!(description);
+        if self.is_of_reader() {
+            types::hidden::hide_in_document(&mut document);
+        }
+        document
+    }
+
     /// The cluster's API on behalf of the caller, with all changes that any manager has accepted.
     ///
     /// # Errors

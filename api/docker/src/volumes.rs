@@ -10,7 +10,7 @@ use crate::refused::{self, NO_CLUSTER_VOLUMES, Refused};
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
 use crate::version::Version;
-use crate::wire::volume::{Create, Volume, new_volume, to_wire};
+use crate::wire::volume::{Create, new_volume, to_wire};
 
 /// The fields that a request to create a volume must not set, with the reason.
 pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUMES)];
@@ -18,15 +18,15 @@ pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUME
 pub(crate) async fn list(request: Request) -> Answer {
     let requested_filters = request.query.filters()?;
     let filters = requested_filters.checked(selection::volume::KEYS)?;
-    let volumes: Vec<Volume> =
-        request.api.machine.volumes.select(&filters).await.into_iter().map(to_wire).collect();
+    let selected = request.api.machine.volumes.select(&filters).await.into_iter();
+    let volumes = Vec::from_iter(selected.map(|volume| request.shown(&to_wire(volume))));
     ok(&json!({"Volumes": volumes, "Warnings": null}))
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let name = request.key();
     let found = request.api.machine.volumes.get(name.to_owned()).await;
-    ok(&to_wire(found.map_err(|cause| docker_error(name, cause))?))
+    ok(&request.shown(&to_wire(found.map_err(|cause| docker_error(name, cause))?)))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {

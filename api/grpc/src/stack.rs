@@ -52,6 +52,7 @@ pub(crate) async fn deploy(
             overwrites_data: request.overwrites_data,
         },
         kept_images: request.kept_images.into_iter().collect(),
+        pulled_images: request.pulled_images.into_iter().collect(),
         node: request.node,
         survey: request.survey.unwrap_or_default().try_into().map_err(malformed)?,
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,

@@ -18,6 +18,7 @@ pub mod feature_level;
 pub mod filter;
 pub mod finding;
 mod format_version;
+pub mod hidden;
 pub mod id;
 pub mod image;
 pub mod local;

@@ -49,6 +49,10 @@ pub enum RiskKind {
     AddedLimit,
     /// Visitors reach without its password or list of addresses what a route has protected.
     Unprotected,
+    /// A service keeps running, although it has left the files of its stack.
+    Leftover,
+    /// A deployment sends a file with passwords, or one from outside of its project.
+    PrivateFile,
     /// The data is from another major version of its program.
     OtherVersion,
     /// The files of another application take over a stack that is named after its directory.
@@ -61,7 +65,7 @@ pub enum RiskKind {
 
 impl RiskKind {
     /// Each kind with its name in `--accept`.
-    pub const NAMES: [(Self, &str); 14] = [
+    pub const NAMES: [(Self, &str); 16] = [
         (Self::SecondWriter, "second-writer"),
         (Self::LeftData, "left-data"),
         (Self::UnkeptData, "unkept-data"),
@@ -72,6 +76,8 @@ impl RiskKind {
         (Self::NoNode, "no-node"),
         (Self::AddedLimit, "added-limit"),
         (Self::Unprotected, "unprotected"),
+        (Self::Leftover, "leftover"),
+        (Self::PrivateFile, "private-file"),
         (Self::OtherVersion, "other-version"),
         (Self::OtherProject, "other-project"),
         (Self::Unsaved, "unsaved"),

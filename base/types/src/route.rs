@@ -1,6 +1,7 @@
 //! Routes: HTTP requests for a host and a path reach a service through the proxies of the cluster.
 
 pub mod certificate;
+mod inheritance;
 mod of_cluster;
 mod options;
 mod protection;
@@ -11,6 +12,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+pub use inheritance::Exemptions;
 use ipnet::IpNet;
 pub use options::{PAGE_BYTES_MAX, page_key, passwords_key};
 pub use protection::{differ_only_in_protections, keep_protections, serving};
@@ -55,6 +57,7 @@ pub struct Route {
     pub error_page: Option<String>,
     /// Whether all visitors get 503, except those that `allow` names.
     pub is_in_maintenance: bool,
+    pub exemptions: Exemptions,
 }
 
 /// The source of a route's certificate.
@@ -142,6 +145,7 @@ impl Route {
             compresses: false,
             error_page: None,
             is_in_maintenance: false,
+            exemptions: Exemptions::default(),
         }
     }
 
@@ -242,6 +246,7 @@ impl FromStr for Route {
             seen_keys.push(key.to_owned());
         }
         route.check_combination(&seen_keys)?;
+        route.tidy_exemptions();
         Ok(route)
     }
 }
@@ -272,6 +277,11 @@ impl fmt::Display for Route {
         }
         if let Some(name) = &self.auth {
             write!(f, ",auth=secret:{name}")?;
+        } else if self.exemptions.auth {
+            f.write_str(",auth=off")?;
+        }
+        if self.exemptions.allow {
+            f.write_str(",allow=all")?;
         }
         for (index, network) in self.allow.iter().enumerate() {
             write!(f, "{}{network}", if index == 0 { ",allow=" } else { "+" })?;
@@ -284,6 +294,8 @@ impl fmt::Display for Route {
         }
         if self.is_in_maintenance {
             f.write_str(",maintenance")?;
+        } else if self.exemptions.maintenance {
+            f.write_str(",maintenance=false")?;
         }
         Ok(())
     }
@@ -317,7 +329,11 @@ mod tests {
             ("a.example,timeout=1.5s\r\n", "a.example,timeout=1500ms"),
             ("*.a.example,tls=DNS", "*.a.example,tls=dns"),
             ("www.a.example,redirect=A.example.", "www.a.example,redirect=a.example"),
-            ("a.example,compress=false,maintenance=false", "a.example"),
+            ("a.example,compress=false,maintenance=false,auth=off,allow=all", "a.example"),
+            (
+                "a.example/x,maintenance=false,allow=ALL,auth=off",
+                "a.example/x,auth=off,allow=all,maintenance=false",
+            ),
             (
                 "a.example,maintenance=true,error-page=config:P,compress=true,auth=secret:S",
                 "a.example,auth=secret:s,compress,error-page=config:p,maintenance",

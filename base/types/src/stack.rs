@@ -185,11 +185,22 @@ pub struct FileNotes {
     pub repository: Option<u32>,
     /// The warnings about the files, which the next deployment does not repeat.
     pub warnings: BTreeSet<u32>,
+    /// The names of the variables that have had a value, which the next deployment must not lack.
+    pub variables: BTreeSet<u32>,
+    /// The private files that a user has agreed to send, about which no later deployment asks.
+    pub consents: BTreeSet<u32>,
 }
 
 impl FileNotes {
-    /// The managers drop further warnings, which are then repeated.
-    pub const WARNINGS_MAX: usize = 1024;
+    /// Maximum size of each set.
+    pub const ENTRIES_MAX: usize = 1024;
+
+    /// Drops the entries beyond [`Self::ENTRIES_MAX`].
+    pub fn truncate(&mut self) {
+        for set in [&mut self.warnings, &mut self.variables, &mut self.consents] {
+            *set = set.iter().copied().take(Self::ENTRIES_MAX).collect();
+        }
+    }
 }
 
 /// The 32 bits of FNV-1a, which only have to tell apart the texts of one stack.

@@ -36,6 +36,13 @@ pub struct Build {
     pub(crate) secrets: Vec<ContentUse>,
 }
 
+impl Build {
+    /// The keys of the secrets that its steps can read.
+    pub fn secret_keys(&self) -> impl Iterator<Item = &str> {
+        self.secrets.iter().map(|usage| usage.source.as_str())
+    }
+}
+
 /// Reads the section `build`, whose short syntax is a single text, the build context. Returns
 /// `None` after it has reported an error.
 pub(crate) fn read(item: &Item) -> Option<Build> {

@@ -84,9 +84,9 @@ pub(crate) fn words(fields: &mut Fields, key: &'static str) -> Option<Vec<String
     }
     let command = item.parse(command::split)?;
     if let Some(operator) = command.operator {
-        item.warning(format_args!(
-            "as in Docker Compose, the command ends before \"{operator}\": quote that character, \
-             or pass the whole command to \"sh -c\""
+        item.error(format_args!(
+            "no shell runs the command, so it would end before \"{operator}\": pass the whole \
+             command to \"sh -c\", or quote that character"
         ));
     }
     Some(command.words)

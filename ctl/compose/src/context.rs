@@ -12,6 +12,7 @@ use yaml::{Budget, Map};
 use crate::dotenv;
 use crate::problem::{NO_KEY_PATH, Origin, Position, Problems};
 use crate::source::{Input, Source, Target};
+use crate::unset::VariableUses;
 use crate::used_files::{FileRole, UsedFile};
 
 /// Maximum number of YAML values in all files, including those that aliases repeat.
@@ -42,6 +43,7 @@ pub(crate) struct Context<'a> {
     pub(crate) used_files: std::cell::RefCell<Vec<UsedFile>>,
     /// The variables that Compose files have used, in the order of their use.
     pub(crate) used_variables: std::cell::RefCell<Vec<String>>,
+    pub(crate) values: std::cell::RefCell<VariableUses>,
     text_files_read: std::cell::Cell<usize>,
 }
 
@@ -60,6 +62,7 @@ impl<'a> Context<'a> {
             empty_map: Map::new(),
             used_files: std::cell::RefCell::default(),
             used_variables: std::cell::RefCell::default(),
+            values: std::cell::RefCell::default(),
             text_files_read: std::cell::Cell::new(0),
         }
     }
@@ -167,9 +170,9 @@ impl<'a> Context<'a> {
         let mut errors = vec![];
         for path in paths {
             self.note_file(path, FileRole::Dotenv);
-            let warn = |line, name: &str| self.warn_of_lost_dollar(path, line, name);
+            let report = |line, name: &str| self.report_lost_dollar(path, line, name);
             let parsed =
-                self.read_variables(path, |text| dotenv::parse(text, &lookup, &added, &warn));
+                self.read_variables(path, |text| dotenv::parse(text, &lookup, &added, &report));
             match parsed {
                 Ok(values) => {
                     on_read(path, &values);
@@ -184,13 +187,24 @@ impl<'a> Context<'a> {
         errors
     }
 
-    /// Warns that the value of `name` in an environment file uses a variable that is not set. That
+    /// Reports that the value of `name` in an environment file uses a variable that is not set. That
     /// variable is not named, because it is usually the rest of a password.
-    pub(crate) fn warn_of_lost_dollar(&self, path: &Path, line: u32, name: &str) {
+    pub(crate) fn report_lost_dollar(&self, path: &Path, line: u32, name: &str) {
         let file = Position::whole_file(&path.display().to_string());
-        let message = "the value loses a \"$\" and the word after it, because no such variable is \
-                       set: put the value in single quotes to keep them, or set that variable";
-        self.problems.warning(&Position { line, column: 1, ..file }, name, message);
+        let message = "the value would lose a \"$\" and the word after it, because no such variable \
+                       is set: put the value in single quotes to keep them, or write ${NAME:-} \
+                       for a variable that may be missing";
+        self.report_changed_value(&Position { line, column: 1, ..file }, name, message);
+    }
+
+    /// Reports a value that would not arrive as it is written. Commands that create no containers,
+    /// such as `compose down`, only warn.
+    pub(crate) fn report_changed_value(&self, position: &Position, path: &str, message: &str) {
+        if self.input.skips_contents {
+            self.problems.warning(position, path, message);
+        } else {
+            self.problems.error(position, path, message);
+        }
     }
 
     /// The `.env` in a directory, if it has one.

@@ -21,7 +21,14 @@ pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
                 }
                 item.error("a variable has no name: write NAME=value");
             }
-            let resolved = value.or_else(|| item.context.variable(&name));
+            let resolved = value.or_else(|| {
+                let passed = item.context.variable(&name);
+                match &passed {
+                    Some(value) => item.context.note_value(&name, value),
+                    None => item.context.note_unset(item.origin(), &name),
+                }
+                passed
+            });
             as_in_compose.remove(&name);
             variables.insert(name, resolved);
         }
@@ -80,16 +87,16 @@ impl Readings {
         // A name without a value is dropped, unless the parser has found it with `lookup`.
         let has_value = |(_, value): &(String, Option<String>)| value.is_some();
         // Docker's rules keep each `$`.
-        let warn = |line, name: &str| {
+        let report = |line, name: &str| {
             if context.follows_compose() {
-                context.warn_of_lost_dollar(&file, line, name);
+                context.report_lost_dollar(&file, line, name);
             }
         };
         let parsed = context.read_variables(&file, |text| {
             let as_in_compose = if entry.is_raw {
                 parse_raw(text, &lookup)
             } else {
-                dotenv::parse(text, &lookup, &self.as_in_compose, &warn)
+                dotenv::parse(text, &lookup, &self.as_in_compose, &report)
             };
             if let Ok(values) = &as_in_compose {
                 self.as_in_compose.extend(values.clone().into_iter().filter(has_value));

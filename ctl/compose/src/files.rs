@@ -13,8 +13,7 @@ use crate::extends::Extends;
 use crate::fields::{self, Item};
 use crate::interpolate::interpolate;
 use crate::merge::merge;
-use crate::problem::{NO_KEY_PATH, Position};
-use crate::scalar;
+use crate::problem::{NO_KEY_PATH, Origin, Position};
 use crate::source::Input;
 use crate::{content_files, user_path};
 
@@ -253,7 +252,7 @@ fn replace_variables(context: &Context, variables: &Variables, document: &mut No
     }
     let lookup = |name: &str| {
         context.used_variables.borrow_mut().push(name.to_owned());
-        context.lookup_variable(name, variables)
+        context.lookup_variable(name, variables).inspect(|value| context.note_value(name, value))
     };
     let Value::Map(map) = &mut document.value else { return };
     let is_read = |key: &str, node: &Node| {
@@ -275,9 +274,8 @@ fn replace_in_node(
     match value {
         Value::Text(text) if text.contains('$') => {
             let mut missing = |name: &str| {
-                let message =
-                    format!("variable {name} is not set: it is replaced by an empty text");
-                context.problems.warning(position, &path.join("."), message);
+                let origin = Origin { position: position.clone(), path: path.join(".") };
+                context.report_unset(origin, text, name);
             };
             let replaced = interpolate(text, lookup, &mut missing).and_then(|replaced| {
                 // Variables can expand a short text, so the result counts towards the size limit.
@@ -296,17 +294,9 @@ fn replace_in_node(
             }
         }
         Value::Text(text)
-            if *is_plain && context.is_compose_stack() && scalar::is_passed_on(path) =>
+            if *is_plain && context.is_compose_stack() && is_passed_boolean(path, text) =>
         {
-            if scalar::is_boolean(text) {
-                text.make_ascii_lowercase();
-            } else if let Some(number) = scalar::number(text).filter(|number| *number != *text) {
-                // The value can be a password, so the message does not show it.
-                let message = "as in Docker Compose, this number gets its shortest decimal form: \
-                               quote it to keep it as written";
-                context.problems.warning(position, &path.join("."), message);
-                *text = number;
-            }
+            text.make_ascii_lowercase();
         }
         Value::Null | Value::Text(_) => {}
         Value::List(items) => {
@@ -324,6 +314,17 @@ fn replace_in_node(
             }
         }
     }
+}
+
+/// Whether the value at these keys is a boolean that reaches a program as a text. Docker Compose
+/// decodes it, so programs expect `true` for `DEBUG: True`.
+fn is_passed_boolean(path: &[String], text: &str) -> bool {
+    let keys: Vec<&str> = path.iter().map(String::as_str).collect();
+    matches!(text, "True" | "TRUE" | "False" | "FALSE")
+        && matches!(
+            keys[..],
+            ["services", _, "environment" | "labels", _] | ["services", _, "build", "args", _]
+        )
 }
 
 /// Whether the value at these keys can start with the source of a mount.

@@ -15,7 +15,7 @@ use crate::project::Project;
 use crate::service::{self, Service};
 use crate::source::{Input, Source, Target};
 use crate::{
-    aliases, compose_rules, content_files, differences, files, order, origin, stack_settings,
+    aliases, compose_rules, content_files, differences, files, order, origin, stack_settings, unset,
 };
 
 /// Reads, merges and checks the files of a project.
@@ -103,6 +103,7 @@ fn read(context: &mut Context) -> Option<Project> {
         services,
         paths: vec![],
         used_files: vec![],
+        variables: BTreeSet::new(),
         target: context.input.target,
         warnings: vec![],
         tree: tree.clone(),
@@ -124,6 +125,7 @@ fn read(context: &mut Context) -> Option<Project> {
         stack_settings::schedule_backups(context, &mut project, &schedule);
     }
     project.used_files = content_files::used_files(context, &project);
+    project.variables = unset::check(context, &project.disabled_services());
     Some(project)
 }
 

@@ -1,10 +1,11 @@
 //! Checks the `swarm.*` labels, which are settings. Some belong in `labels` (the container) and
-//! others in `deploy.labels` (the service), which is easy to confuse.
+//! others in `deploy.labels` (the service), which is easy to confuse. The warnings give the position of
+//! such a label, and the managers refuse it.
 
 use types::bandwidth::{Bandwidth, RECEIVE_LABEL, SEND_LABEL};
 use types::schedule::{self, Overlap};
 use types::service::labels::{
-    ALL as SERVICE_LABELS, OF_CONTAINERS as CONTAINER_LABELS, advice_if_unknown,
+    OF_CONTAINERS as CONTAINER_LABELS, advice_if_unknown, is_of_services,
 };
 use types::{Labels, Schedule, ServiceSpec};
 
@@ -19,7 +20,7 @@ pub(crate) fn check_container_labels(service: &Item, labels: &Labels) {
         service.error(problem);
     }
     for key in labels.keys().map(String::as_str) {
-        if SERVICE_LABELS.contains(&key) || schedule::LABELS.contains(&key) {
+        if is_of_services(key) {
             service.warning(format_args!("label {key} has no effect: move it to deploy.labels"));
         } else if key.starts_with(BANDWIDTH_PREFIX) && !CONTAINER_LABELS.contains(&key) {
             service.warning(format_args!(

@@ -1,6 +1,6 @@
 //! A project: the compose files of one application, merged and checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use types::SecretBytes;
@@ -30,6 +30,8 @@ pub struct Project {
     pub warnings: Vec<Problem>,
     /// The files of secrets, configs, variables and labels.
     pub used_files: Vec<UsedFile>,
+    /// The [fingerprints](types::stack::fingerprint) of the names of the variables with a value.
+    pub variables: BTreeSet<u32>,
     pub(crate) networks: Vec<Object<Network>>,
     pub(crate) volumes: Vec<Object<Volume>>,
     pub(crate) secrets: Vec<Object<Content>>,
@@ -78,6 +80,13 @@ impl Project {
     pub fn keys(&self, section: &str) -> Vec<&str> {
         let map = self.tree.get(section).and_then(Node::map);
         map.into_iter().flat_map(|map| map.keys()).map(String::as_str).collect()
+    }
+
+    /// The keys of the services whose profiles are not enabled.
+    pub(crate) fn disabled_services(&self) -> Vec<&str> {
+        let mut keys = self.keys("services");
+        keys.retain(|key| self.services.iter().all(|service| service.name != *key));
+        keys
     }
 
     /// Whether the files have a service, also if its profiles are not enabled.

@@ -63,6 +63,8 @@ pub struct Deployed {
     pub services: Vec<ServiceSpec>,
     /// The names of the volumes that hold mounted directories.
     pub volumes: BTreeSet<String>,
+    /// The [`Project::variables`](crate::Project::variables) of the last deployment.
+    pub variables: BTreeSet<u32>,
 }
 
 /// The objects to which the files are converted.

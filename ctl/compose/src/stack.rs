@@ -54,7 +54,7 @@ impl Project {
         self.valid_name(self.object_name(&self.networks, key), names::dns_label)
     }
 
-    pub(crate) fn secret_name(&self, key: &str) -> String {
+    pub fn secret_name(&self, key: &str) -> String {
         self.valid_name(self.object_name(&self.secrets, key), names::content_name)
     }
 

@@ -12,6 +12,7 @@ mod samples;
 mod selection;
 mod spellings;
 mod stack_settings;
+mod values;
 mod warnings;
 
 use std::collections::BTreeMap;

@@ -127,9 +127,10 @@ pub(crate) fn report(fields: &mut Fields) {
     } else if is_stack {
         let advice = "tasks use host, bridge or none, or their own network namespace: to reach \
                       another service, connect both services to a network";
-        let bypass = format!("its traffic bypasses the other service, even a VPN: use {DEPLOY}");
+        let bypass =
+            format!("its traffic would bypass the other service, even a VPN: use {DEPLOY}");
         let advice = if has_sidecar { bypass.as_str() } else { advice };
-        fields.warn_unless("network_mode", &STACK_NETWORK_MODES, advice);
+        fields.reject_unless("network_mode", &STACK_NETWORK_MODES, advice);
         warn_of_applied(fields);
         let policy = fields.get("pull_policy");
         if let Some(item) = policy.filter(|item| item.node.text() == Some("never")) {

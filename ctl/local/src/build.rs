@@ -26,6 +26,7 @@ mod flags;
 mod inputs;
 mod node;
 mod options;
+mod private;
 mod progress;
 pub mod project;
 mod raw_json;
@@ -51,9 +52,9 @@ use answers::{Answers, Selection};
 use context::BuildFiles;
 use exports::Exports;
 pub use flags::Build;
+pub use private::Consents;
+use private::Sieve;
 use progress::{Progress, ProgressMode};
-
-use crate::outgoing::{Private, PrivateFiles};
 
 /// Capacity of the queues for messages to the node, and for its questions.
 const QUEUE_MAX: usize = 4;
@@ -75,7 +76,9 @@ impl Build {
             output::note("warning: limits of CPUs and swap have no effect on builds");
         }
         let connection = host.connect().await?;
-        let outcome = Box::pin(self.build(&connection, &files, PrivateFiles::default())).await?;
+        let sieve = Sieve::default().with(&self);
+        let mut consents = Consents::default();
+        let outcome = Box::pin(self.build(&connection, &files, sieve, &mut consents)).await?;
         // `--check` builds no image, so there is no result to report.
         if self.check { Ok(()) } else { self.report_result(&outcome.built) }
     }
@@ -84,19 +87,23 @@ impl Build {
         &self,
         connection: &Connection,
         files: &BuildFiles,
-        mut private: PrivateFiles,
+        sieve: Sieve,
+        consents: &mut Consents,
     ) -> Result<Outcome, Error> {
-        for secret in &self.secret {
-            if let Some(path) = secret.file() {
-                private.add(path, Private::Secret(secret.id.clone()));
+        loop {
+            let selection = Selection {
+                sieve: sieve.clone(),
+                consents: consents.clone(),
+                ..Selection::default()
+            };
+            let built = Box::pin(self.converse(connection, files, &selection)).await;
+            let questions = selection.questions.take();
+            if questions.is_empty() {
+                selection.notes.take().into_iter().for_each(output::note);
+                return Ok(Outcome { built: built?, sent: selection.sent.take() });
             }
+            consents.obtain(connection, Vec::from_iter(questions)).await?;
         }
-        let selection = Selection { private, ..Selection::default() };
-        let built = Box::pin(self.converse(connection, files, &selection)).await;
-        for warning in selection.warnings.take() {
-            output::note(format_args!("warning: {warning}"));
-        }
-        Ok(Outcome { built: built?, sent: selection.sent.take() })
     }
 
     /// Starts the build, and handles the messages of its node until it ends.
@@ -142,6 +149,11 @@ impl Build {
                 Some(Response::Failure(failure)) => {
                     // Wait for the last output of a shell. The build's failure replaces its result.
                     drop(OptionFuture::from(shell_session).await);
+                    if !selection.questions.borrow().is_empty() {
+                        // No line of the Dockerfile is at fault.
+                        progress.erase_running_steps();
+                        return Err(Error::Failed(failure.message));
+                    }
                     return Err(progress.show_failure(&failure));
                 }
                 Some(

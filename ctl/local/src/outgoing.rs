@@ -10,6 +10,8 @@ use std::path::Path;
 
 use compose::{FileRole, Project};
 
+use crate::build::context::{IGNORE_FILE, read_ignore};
+
 /// The reason why a file should stay on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Private {
@@ -17,7 +19,18 @@ pub enum Private {
     Secret(String),
     /// It has a secret that only reaches its services as a mount.
     MountedSecret(String),
-    Dotenv,
+    /// It has variables, as `.env` does. Some programs read it themselves.
+    Variables,
+    /// It has variables, and the project's `.dockerignore` names it.
+    IgnoredVariables,
+    /// It is a `.git`, which has every file that was ever committed.
+    Repository,
+}
+
+impl Private {
+    fn is_secret(&self) -> bool {
+        matches!(self, Self::Secret(_) | Self::MountedSecret(_))
+    }
 }
 
 /// Private files and directories by their device and inode, so that no link hides one.
@@ -28,17 +41,34 @@ impl PrivateFiles {
     #[must_use]
     pub fn of(project: &Project) -> Self {
         let mut files = Self::default();
+        let mut with_variables = vec![];
         for file in &project.used_files {
-            let private = match &file.role {
-                FileRole::Secret(key) => Private::Secret(key.clone()),
-                FileRole::MountedSecret(key) => Private::MountedSecret(key.clone()),
-                FileRole::Dotenv => Private::Dotenv,
-                FileRole::Config(_)
-                | FileRole::Variables(_)
-                | FileRole::IncludedValues(_)
-                | FileRole::Labels(_) => continue,
-            };
-            files.add(&file.local, private);
+            match &file.role {
+                FileRole::Secret(key) => files.add(&file.local, Private::Secret(key.clone())),
+                FileRole::MountedSecret(key) => {
+                    files.add(&file.local, Private::MountedSecret(key.clone()));
+                }
+                FileRole::Dotenv | FileRole::Variables(_) | FileRole::IncludedValues(_) => {
+                    with_variables.push(file.local.clone());
+                }
+                FileRole::Config(_) | FileRole::Labels(_) => {}
+            }
+        }
+        let mounted = project.mounted_paths().iter().map(|mounted| mounted.local.as_path());
+        let builds = project.services.iter().filter_map(|service| service.build.as_ref());
+        for directory in mounted.chain(builds.map(|build| Path::new(&build.context))) {
+            with_variables.push(directory.join(".env"));
+            files.add(&directory.join(".git"), Private::Repository);
+        }
+        files.add(&project.directory.join(".git"), Private::Repository);
+        // A build reports an invalid file.
+        let (ignore, _text) = read_ignore(&project.directory.join(IGNORE_FILE)).unwrap_or_default();
+        // Python's virtual environments are often directories with the name `.env`.
+        for path in with_variables.iter().filter(|path| path.is_file()) {
+            let inner = path.strip_prefix(&project.directory).ok().and_then(Path::to_str);
+            let is_ignored = inner.is_some_and(|inner| ignore.line(inner).is_some());
+            files
+                .add(path, if is_ignored { Private::IgnoredVariables } else { Private::Variables });
         }
         files
     }
@@ -48,9 +78,9 @@ impl PrivateFiles {
         // `/dev/null` often stands in for an unused secret.
         let is_sendable = |metadata: &std::fs::Metadata| metadata.is_file() || metadata.is_dir();
         let Some(metadata) = path.metadata().ok().filter(is_sendable) else { return };
-        let known = self.0.entry((metadata.dev(), metadata.ino())).or_insert(Private::Dotenv);
+        let known = self.0.entry((metadata.dev(), metadata.ino())).or_insert(private.clone());
         // `.env` can also be the file of a secret, which has the stricter rules.
-        if *known == Private::Dotenv {
+        if private.is_secret() && !known.is_secret() {
             *known = private;
         }
     }
@@ -74,14 +104,20 @@ impl PrivateFiles {
 /// The transfer that would take a file along.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carrier {
-    /// A step of a build reads it.
+    /// A build outside of a deployment reads it. As in Docker, it gets all that it reads.
+    PlainBuild,
+    /// A step of a deployment's build names it.
     Build,
+    /// It lies in a directory that such a step reads.
+    BuiltDirectory,
     /// A mount names it.
     Mount,
     /// It lies in a mounted directory.
     MountedDirectory,
     /// Its content becomes a config, or the variables or labels of a service.
     Spec,
+    /// Its content becomes a secret.
+    Secret,
 }
 
 /// A file or directory that a command is about to send.
@@ -113,20 +149,19 @@ pub fn decide(
     Outgoing { name, carrier, private, is_outside, is_deployed }: Outgoing<'_>,
 ) -> Verdict {
     let readers = "all users who can read the stack see its content";
+    let asks = is_outside && !is_deployed;
     match (carrier, private) {
-        (Carrier::Mount, _) if is_outside && !is_deployed => {
+        (Carrier::Mount | Carrier::Build, _) if asks => {
             Verdict::Ask(format!("{name} is outside the project, and is sent to the node"))
         }
-        (Carrier::Spec, _) if is_outside && !is_deployed => {
+        (Carrier::Spec, _) if asks => {
             Verdict::Ask(format!("{name} is outside the project, and {readers}"))
         }
-        (Carrier::MountedDirectory, Some(Private::Secret(key))) if !is_deployed => {
-            Verdict::Omit(format!("Leaving out {name}, the file of secret {key}"))
+        (Carrier::Secret, _) if asks => {
+            Verdict::Ask(format!("{name} is outside the project, and is sent as a secret"))
         }
-        (Carrier::MountedDirectory, Some(Private::Secret(key))) => Verdict::Warn(format!(
-            "{name} is the file of secret {key}, and its node has it unencrypted and receives each \
-             new content too: move it out of the mounted directory, and then change the secret"
-        )),
+        (Carrier::MountedDirectory, Some(private)) => in_mount(name, private, is_deployed),
+        (Carrier::BuiltDirectory, Some(private)) => in_build(name, private),
         (Carrier::Mount, Some(Private::Secret(key))) => Verdict::Warn(format!(
             "{name} is the file of secret {key}, and a mount stores it unencrypted on its node: \
              give the service the secret instead"
@@ -134,31 +169,68 @@ pub fn decide(
         (Carrier::Spec, Some(Private::Secret(key))) => Verdict::Warn(format!(
             "{name} is the file of secret {key}, but {readers}: use it only as a secret"
         )),
-        (Carrier::Build, Some(Private::Secret(key) | Private::MountedSecret(key))) => {
+        (
+            Carrier::PlainBuild | Carrier::Build,
+            Some(Private::Secret(key) | Private::MountedSecret(key)),
+        ) => Verdict::Warn(format!(
+            "the build reads {name}, the file of secret {key}, so the node stores it \
+             unencrypted: add it to .dockerignore"
+        )),
+        (Carrier::PlainBuild, Some(Private::Variables | Private::IgnoredVariables)) => {
             Verdict::Warn(format!(
-                "the build reads {name}, the file of secret {key}, so the node stores it \
-                 unencrypted: add it to .dockerignore"
+                "the build reads {name}, so the node stores its variables unencrypted: add it to \
+                 .dockerignore"
             ))
         }
-        (Carrier::Build, Some(Private::Dotenv)) => Verdict::Warn(format!(
-            "the build reads {name}, so the node stores its variables unencrypted: add it to \
-             .dockerignore"
-        )),
-        (Carrier::Build, None) if is_outside => Verdict::Warn(format!(
-            "build context {name} is outside the project, and the node receives what the build \
-             reads there: move it into the project or its Git work tree"
-        )),
-        (Carrier::MountedDirectory, Some(Private::Dotenv)) => Verdict::Warn(format!(
-            "{name} is in a mounted directory, so its node stores its variables unencrypted: mount \
-             only the paths that the services need"
-        )),
         (Carrier::Spec, _) if is_outside => Verdict::Warn(format!(
             "{name} is outside the project, and {readers}: move it into the project, or its next \
              change needs your consent"
         )),
-        (Carrier::Build | Carrier::Mount | Carrier::MountedDirectory | Carrier::Spec, _) => {
-            Verdict::Send
+        _ => Verdict::Send,
+    }
+}
+
+/// The verdict about a private file that only its mounted directory would take along.
+fn in_mount(name: &str, private: &Private, is_deployed: bool) -> Verdict {
+    match (private, is_deployed) {
+        (Private::Secret(key), false) => {
+            Verdict::Omit(format!("Leaving out {name}, the file of secret {key}"))
         }
+        (Private::Secret(key), true) => Verdict::Warn(format!(
+            "{name} is the file of secret {key}, and its node has it unencrypted and receives each \
+             new content too: move it out of the mounted directory, and then change the secret"
+        )),
+        (Private::Variables, false) => Verdict::Ask(format!(
+            "{name} is in a mounted directory, so a web server can publish its variables: add it \
+             to .dockerignore, or mount that file by its name if a program needs it"
+        )),
+        (Private::Variables | Private::IgnoredVariables, true) => Verdict::Warn(format!(
+            "{name} is in a mounted directory, so its node stores its variables unencrypted: mount \
+             only the paths that the services need"
+        )),
+        (Private::IgnoredVariables | Private::Repository, false) => {
+            Verdict::Omit(format!("Leaving out {name}, which no mount names"))
+        }
+        (Private::Repository, true) => Verdict::Warn(format!(
+            "{name} is in a mounted directory, and leaves its node with the next change of the \
+             files: mount it by its name if a program needs it"
+        )),
+        (Private::MountedSecret(_), _) => Verdict::Send,
+    }
+}
+
+/// The verdict about a private file that only a step such as `COPY . /app` would take along.
+fn in_build(name: &str, private: &Private) -> Verdict {
+    match private {
+        Private::Secret(key) | Private::MountedSecret(key) => {
+            Verdict::Omit(format!("Leaving out {name}, the file of secret {key}"))
+        }
+        Private::Variables | Private::IgnoredVariables => Verdict::Ask(format!(
+            "a build copies {name} with its directory, so the image can contain its variables: add \
+             it to .dockerignore, or copy that file by its name if a program needs it"
+        )),
+        // Builds often derive a version from it.
+        Private::Repository => Verdict::Send,
     }
 }
 
@@ -173,15 +245,36 @@ pub fn with_target(name: &str, real: &Path) -> String {
 pub(crate) fn decide_about_context(context: &Path, project: &Path) -> Verdict {
     let real = context.canonicalize().unwrap_or_else(|_| context.to_owned());
     let directory = project.canonicalize().unwrap_or_else(|_| project.to_owned());
-    let work_tree = directory.ancestors().find(|root| root.join(".git").exists());
     decide(Outgoing {
-        name: &real.to_string_lossy(),
+        name: &format!("build context {}", real.display()),
         carrier: Carrier::Build,
         private: None,
-        is_outside: !real.starts_with(work_tree.unwrap_or(&directory))
-            && !directory.starts_with(&real),
+        is_outside: !real.starts_with(work_tree(&directory)) && !directory.starts_with(&real),
         is_deployed: false,
     })
+}
+
+/// The verdict about the file of the secret with this key, if the swarm lacks its content.
+#[must_use]
+pub fn decide_about_secret(project: &Project, key: &str) -> Verdict {
+    let directory = project.directory.canonicalize().unwrap_or_else(|_| project.directory.clone());
+    // The last file with the key overrides the others.
+    let file =
+        project.used_files.iter().rfind(|file| file.role == FileRole::Secret(key.to_owned()));
+    let Some(real) = file.and_then(|file| file.local.canonicalize().ok()) else {
+        return Verdict::Send;
+    };
+    decide(Outgoing {
+        name: &real.to_string_lossy(),
+        carrier: Carrier::Secret,
+        private: None,
+        is_outside: real.is_file() && !real.starts_with(&directory),
+        is_deployed: false,
+    })
+}
+
+fn work_tree(directory: &Path) -> &Path {
+    directory.ancestors().find(|root| root.join(".git").exists()).unwrap_or(directory)
 }
 
 #[cfg(test)]
@@ -189,23 +282,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_stack_already_sends_is_neither_omitted_nor_refused() {
+    fn private_file_only_leaves_by_its_name_or_with_consent() {
         let secret = Private::Secret("db".to_owned());
         let mounted = Private::MountedSecret("db".to_owned());
         // The last column has the verdicts for a new file, and for a deployed one.
         for (carrier, private, is_outside, expected) in [
             (Carrier::MountedDirectory, Some(&secret), false, ["omit", "warn"]),
-            (Carrier::MountedDirectory, Some(&Private::Dotenv), false, ["warn", "warn"]),
+            (Carrier::MountedDirectory, Some(&Private::Variables), false, ["ask", "warn"]),
+            (Carrier::MountedDirectory, Some(&Private::IgnoredVariables), false, ["omit", "warn"]),
+            (Carrier::MountedDirectory, Some(&Private::Repository), false, ["omit", "warn"]),
             (Carrier::Mount, Some(&secret), false, ["warn", "warn"]),
             (Carrier::Mount, Some(&mounted), false, ["send", "send"]),
-            (Carrier::Mount, Some(&Private::Dotenv), false, ["send", "send"]),
+            (Carrier::Mount, Some(&Private::Variables), false, ["send", "send"]),
+            (Carrier::Mount, Some(&Private::Repository), false, ["send", "send"]),
             (Carrier::Mount, None, true, ["ask", "send"]),
             (Carrier::Spec, None, true, ["ask", "warn"]),
             (Carrier::Spec, Some(&secret), false, ["warn", "warn"]),
-            (Carrier::Spec, Some(&Private::Dotenv), false, ["send", "send"]),
+            (Carrier::Spec, Some(&Private::Variables), false, ["send", "send"]),
+            (Carrier::Secret, None, true, ["ask", "send"]),
+            (Carrier::PlainBuild, Some(&secret), false, ["warn", "warn"]),
+            (Carrier::PlainBuild, Some(&Private::Variables), false, ["warn", "warn"]),
+            (Carrier::BuiltDirectory, Some(&secret), false, ["omit", "omit"]),
+            (Carrier::BuiltDirectory, Some(&Private::Variables), false, ["ask", "ask"]),
             (Carrier::Build, Some(&secret), false, ["warn", "warn"]),
-            (Carrier::Build, Some(&Private::Dotenv), false, ["warn", "warn"]),
-            (Carrier::Build, None, true, ["warn", "warn"]),
+            (Carrier::Build, Some(&Private::Variables), false, ["send", "send"]),
+            (Carrier::Build, None, true, ["ask", "send"]),
             (Carrier::Build, None, false, ["send", "send"]),
         ] {
             let verdicts = [false, true].map(|is_deployed| {
@@ -221,14 +322,14 @@ mod tests {
     }
 
     #[test]
-    fn only_contexts_that_are_unrelated_to_the_project_cause_a_warning() {
+    fn only_contexts_that_are_unrelated_to_the_project_need_consent() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         for name in ["repo/.git", "repo/deploy/web", "repo/api", "other"] {
             std::fs::create_dir_all(at(name)).unwrap();
         }
         std::os::unix::fs::symlink(at("other"), at("repo/deploy/link")).unwrap();
-        for (context, warns) in [
+        for (context, asks) in [
             ("repo/deploy/web", false),
             ("repo/api", false),
             ("repo", false),
@@ -237,7 +338,7 @@ mod tests {
             ("repo/deploy/link", true),
         ] {
             let verdict = decide_about_context(&at(context), &at("repo/deploy"));
-            assert_eq!(verdict != Verdict::Send, warns, "{context}");
+            assert_eq!(verdict != Verdict::Send, asks, "{context}");
         }
     }
 
@@ -251,9 +352,9 @@ mod tests {
         std::os::unix::fs::symlink("file", at("soft")).unwrap();
         let secret = Private::Secret("db".to_owned());
         let mut files = PrivateFiles::default();
-        files.add(&at("file"), Private::Dotenv);
+        files.add(&at("file"), Private::Variables);
         files.add(&at("soft"), secret.clone());
-        files.add(&at("hard"), Private::Dotenv);
+        files.add(&at("hard"), Private::Variables);
         for name in ["file", "hard", "soft"] {
             assert_eq!(files.at(&at(name)), Some(&secret), "{name}");
         }

@@ -1,8 +1,6 @@
 //! Plans, histories and settings with the keys of compose files. The managers describe a change
 //! with the paths of Docker's JSON, which programs keep receiving.
 
-mod hide;
-
 use std::collections::BTreeSet;
 
 use serde_json::Value;
@@ -14,7 +12,6 @@ use types::stack::volumes::FILES_LABEL_PREFIX;
 use types::task::HIDDEN;
 use types::{Event, Network, ServiceSpec};
 
-pub use self::hide::hide_values;
 use crate::events::user_name;
 use crate::{quote, without_digest};
 

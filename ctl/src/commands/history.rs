@@ -84,7 +84,7 @@ impl HistoryFlags {
         };
         let mut changes = view.changes.clone();
         if !self.show_values {
-            report::changes::hide_values(&mut changes);
+            types::hidden::hide_values(&mut changes);
         }
         if format.is_some() {
             return print_objects(&[json(&changes)], format);

@@ -86,10 +86,67 @@ fn conflict_with_a_former_name_has_its_own_remedy() {
     assert!(shop.exits(FAILURE, "deploy copy").contains("`swarmctl deploy shop`"));
     assert!(shop.exits(FAILURE, "deploy compose.yaml").contains("`-f compose.yaml`"));
     shop.write("compose.yaml", "services: {site: {image: 'web:1', ports: ['8080:80']}}");
-    let refusal = shop.exits(FAILURE, "deploy");
-    let leftover = "do not enable (shop_web)";
-    assert!(refusal.contains("with --prune") && refusal.contains(leftover), "{refusal}");
-    assert!(!shop.exits(0, "deploy -d --prune").contains(leftover));
+    assert!(shop.exits(FAILURE, "deploy").contains("replaces shop_web, deploy with --prune"));
+    shop.prints("deploy -d --prune", "Removing service shop_web");
+}
+
+#[test]
+fn service_that_has_left_the_files_is_a_risk() {
+    let shop = Shop::new("hostname: web");
+    ok(&shop.daemon, "network create --ingress -d overlay ingress");
+    let with = |keys: &str| {
+        shop.write("compose.override.yaml", &format!("services: {{admin: {{{QUICK}, {keys}}}}}"));
+        shop.exits(0, "deploy -d --profile tools");
+    };
+    with("profiles: [tools]");
+    assert!(!shop.exits(0, "deploy -d").contains("warning"));
+    shop.write("compose.override.yaml", "");
+    shop.exits(0, "stack deploy");
+    assert!(shop.exits(FAILURE, "deploy -d").contains("shop_admin has left the files"));
+    with("ports: ['8081:80']");
+    shop.write("compose.override.yaml", "");
+    for command in ["deploy -d --yes", "stack deploy"] {
+        let refusal = shop.exits(FAILURE, command);
+        for part in ["stays open", "--prune", "--accept leftover"] {
+            assert!(refusal.contains(part), "{refusal}");
+        }
+    }
+    shop.exits(0, "deploy -d --accept leftover");
+    assert!(!shop.exits(0, "deploy -d").contains("warning"));
+    shop.prints("deploy -d --prune", "Removing service shop_admin");
+}
+
+#[test]
+fn checkout_without_its_variables_empties_no_password() {
+    let shop = Shop::new("environment: {P: '${PASSWORD_OF_SHOP}'}");
+    shop.write(".env", "PASSWORD_OF_SHOP=hunter2");
+    shop.exits(0, "deploy -d");
+    shop.write(".env", "");
+    assert!(shop.exits(FAILURE, "deploy -d").contains("had a value in the last deployment"));
+    shop.prints("service inspect shop_web", "P=hunter2");
+}
+
+#[test]
+fn misplaced_setting_is_refused_unlike_the_label_of_another_program() {
+    for keys in ["labels: {swarm.route: 'a.test,tls=off'}", "labels: {swarm.rote: a.test}"] {
+        assert!(Shop::new(keys).exits(FAILURE, "deploy -d").contains("--accept unknown-label"));
+    }
+    Shop::new("labels: {swarm.cronjob.enable: 'true'}").exits(0, "deploy -d");
+}
+
+#[test]
+fn secret_from_outside_of_the_project_needs_consent_once() {
+    let shop = Shop::new("secrets: [key]");
+    shop.write("../key", "first");
+    shop.write("compose.override.yaml", "secrets: {key: {file: ../key}}");
+    let refusal = shop.exits(FAILURE, "deploy -d --yes");
+    assert!(refusal.contains("key is outside the project"), "{refusal}");
+    shop.exits(0, "deploy -d --accept private-file");
+    shop.write("../key", "second");
+    shop.prints("deploy -d", "Updating secret shop_key");
+    shop.write("../other", "third");
+    shop.write("compose.override.yaml", "secrets: {key: {file: ../other}}");
+    assert!(shop.exits(FAILURE, "deploy -d").contains("--accept private-file"));
 }
 
 #[test]

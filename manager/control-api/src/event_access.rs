@@ -64,6 +64,12 @@ fn redact(event: Arc<Recorded>) -> Arc<Recorded> {
             shown.attributes.retain(|key, _| matches!(key.as_str(), "name" | "node.name"));
             Arc::new(Recorded::new(shown))
         }
+        // The error of a task can quote its arguments.
+        _ if event.kind == EventKind::Task && !event.attribute("error").is_empty() => {
+            let mut shown = Event::clone(&event);
+            shown.attributes.remove("error");
+            Arc::new(Recorded::new(shown))
+        }
         _ => event,
     }
 }

@@ -12,9 +12,12 @@ use crate::{ControlApi, Error};
 
 /// Whether an object uses a feature that the previous release lacks.
 fn is_new(object: &Object) -> bool {
-    let Object::Cluster(cluster) = object else {
-        return object.as_service().is_some_and(|service| service.is_turned_off);
-    };
+    if let Object::Service(service) = object {
+        let routes = service.spec.routes();
+        return service.is_turned_off
+            || routes.iter().any(|route| route.exemptions.auth || route.exemptions.allow);
+    }
+    let Object::Cluster(cluster) = object else { return false };
     cluster.feature_level > PREVIOUS_LEVEL
         || cluster.backups.as_ref().is_some_and(|backups| backups.saves_all)
         || cluster.volume_moves.iter().any(|moving| moving.return_order().is_some())

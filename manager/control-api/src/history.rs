@@ -115,7 +115,7 @@ impl ControlApi {
             is_automatic: deployment.is_automatic,
             outcome: entry.outcome,
             is_rejected: entry.is_rejected,
-            changes,
+            changes: self.shown_changes(changes),
             trial: String::new(),
             commit: deployment.commit.clone(),
             returns_data: deployment.data.is_some(),

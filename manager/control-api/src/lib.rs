@@ -35,6 +35,7 @@ mod network;
 mod node;
 mod notify;
 mod plan;
+mod reader;
 mod registry_login;
 mod risks;
 mod root;

@@ -16,8 +16,9 @@ pub(crate) use risks::Ending;
 use risks::{Inputs, Table, abbreviated, risk};
 use store::{Action, ProposeError, State, Transaction};
 use types::risk::{Risk, RiskKind};
+use types::stack::STACK_LABEL;
 use types::volume_view::SwarmVolumes;
-use types::{ServiceId, Version};
+use types::{Service, ServiceId, Version};
 
 use crate::{ControlApi, Error};
 
@@ -70,9 +71,16 @@ impl ControlApi {
             let ended = old.into_iter().flat_map(|old| settings::ended(write.after, old));
             let ending = routes::opened(write, *id).into_iter().chain(ended);
             found.extend(ending.map(|risk| Risk { is_accepted: !write.is_from_files, ..risk }));
+            let orphaned = old.map(|old| routes::orphaned(write.before, write.after, old));
+            let uninherited = new.map(|new| routes::not_inherited(write, new));
+            for open in orphaned.into_iter().chain(uninherited).flatten() {
+                found.retain(|other| !other.is_same(&open));
+                found.push(open);
+            }
             let Some(new) = new else { continue };
-            found.extend(routes::bypassed(old, new));
+            found.extend(routes::bypassed(write, old, new));
             found.extend(settings::ineffective_labels(old, new));
+            found.extend(settings::misplaced_labels(old, new));
             let Some(old) = old else { continue };
             // If constraints exclude the node of a volume, that risk already explains the wait.
             if !found
@@ -87,6 +95,30 @@ impl ControlApi {
         }
         self.note_consent(write, &mut found);
         risks::sorted(found)
+    }
+
+    /// The paths of other services that open if these are removed. Fails unless the user accepts that.
+    pub(crate) fn accept_removal(&self, removed: &[&Service]) -> Result<Vec<Risk>, Error> {
+        if !removed.iter().any(|service| service.spec.has_routes()) {
+            return Ok(vec![]);
+        }
+        let before = self.state();
+        let mut after = State::clone(&before);
+        removed.iter().for_each(|service| after.release_routes(service));
+        let mut found = vec![];
+        for service in removed {
+            let stack = service.spec.labels.get(STACK_LABEL);
+            let is_of_docker = stack.is_some() && service.spec.task.compose.is_none();
+            for risk in routes::orphaned(&before, &after, service) {
+                // Docker's clients remove a stack service by service, and cannot accept a risk.
+                let heir = before.service_by_name(&risk.service);
+                let may_follow =
+                    heir.is_some_and(|heir| heir.spec.labels.get(STACK_LABEL) == stack);
+                found.push(Risk { is_accepted: is_of_docker && may_follow, ..risk });
+            }
+        }
+        self.accepted.accept(&mut found);
+        consent::check(&found).map(|()| risks::sorted(found))
     }
 
     /// The risks of a transaction that is not written yet. Fails if the store would refuse it.

@@ -146,7 +146,7 @@ fn proxies(state: &State) -> Vec<(NodeId, ProxyStatus)> {
 
 fn route_status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
     let mut status = RouteStatus {
-        route: route.clone(),
+        route: state.effective_route(route),
         service: view.service.spec.name.clone(),
         running_tasks: view.running_tasks,
         desired_tasks: view.desired_tasks,

@@ -191,14 +191,14 @@ impl ControlApi {
             state.services().filter(|service| crate::filter::service_matches(&filters, service));
         let now = self.system.now();
         let views = services.map(|service| ServiceView::at(&state, service, now));
-        Ok(views.collect())
+        Ok(views.map(|view| self.shown_service(view)).collect())
     }
 
     /// Returns a service by name, ID or unique ID prefix.
     pub fn get_service(&self, key: &str) -> Result<ServiceView, Error> {
         let state = self.state();
         let service = key::service(&state, key)?;
-        Ok(ServiceView::at(&state, service, self.system.now()))
+        Ok(self.shown_service(ServiceView::at(&state, service, self.system.now())))
     }
 
     /// The warnings for the running migrations that the removal of a service interrupts.
@@ -211,6 +211,7 @@ impl ControlApi {
     pub async fn remove_service(&self, key: &str) -> Result<ServiceId, Error> {
         let service = key::service(&self.state(), key)?.clone();
         self.check_service_removal(&service)?;
+        self.accept_removal(&[&service])?;
         let id = service.id;
         self.propose(vec![Action::Remove { id: ObjectId::Service(id), version: None }]).await?;
         Ok(id)

@@ -92,6 +92,8 @@ pub struct DeployStack {
     pub kept_images: BTreeSet<String>,
     /// By the name of the service. A service without an entry has exactly the settings of its spec.
     pub update_defaults: BTreeMap<String, UpdateDefaults>,
+    /// The services whose images must come from their registries, if their tags are looked up.
+    pub pulled_images: BTreeSet<String>,
     /// The key of the node for a new stack with Compose's rules.
     pub node: Option<String>,
     /// Ignored for a deployer, which cannot ask the nodes.
@@ -127,7 +129,7 @@ impl ControlApi {
         let saving = std::mem::take(&mut request.saving);
         let accepted_risks = std::mem::take(&mut request.accepted_risks);
         let mut notes = std::mem::take(&mut request.notes);
-        notes.warnings = notes.warnings.into_iter().take(FileNotes::WARNINGS_MAX).collect();
+        notes.truncate();
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
         // The vault, which encrypts for the store, only has a key if the stack needs one.
@@ -182,6 +184,8 @@ impl ControlApi {
         let fill_draft = |draft: &mut Draft<'_>| {
             let ids = draft.before.services_of_stack(name).map(|service| service.id).collect();
             draft.changes.risks = self.risks_of_ending(&draft.before, &ids, Ending::Plain);
+            let removed = Vec::from_iter(draft.before.services_of_stack(name).map(AsRef::as_ref));
+            draft.changes.risks.extend(self.accept_removal(&removed)?);
             draft.remove_whole_stack();
             sequence::warn_of_interruptions(draft);
             Ok(())

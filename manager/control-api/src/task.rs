@@ -51,12 +51,12 @@ impl ControlApi {
         if tasks.is_empty() {
             filter::check_nodes(&matcher, &state)?;
         }
-        Ok(tasks.iter().map(|task| with_wait_reason(&state, task)).collect())
+        Ok(tasks.iter().map(|task| self.shown_task(with_wait_reason(&state, task))).collect())
     }
 
     pub fn get_task(&self, key: &str) -> Result<Arc<Task>, Error> {
         let state = self.state();
-        key::task(&state, key).map(|task| with_wait_reason(&state, task))
+        key::task(&state, key).map(|task| self.shown_task(with_wait_reason(&state, task)))
     }
 
     /// Whether the task needs no replacement for the current spec. `None` if it has no service.
@@ -65,6 +65,8 @@ impl ControlApi {
         let service = state.service(task.service_id)?;
         // During a canary or blue-green trial no task counts as up to date. Otherwise Docker's CLI
         // would report the end of the update as soon as each slot has a task with the new spec.
+        // The task of a reader lacks values, so the stored one counts.
+        let task = state.task(task.id).map_or(task, Arc::as_ref);
         Some(service.open_trial().is_none() && orchestrator::is_up_to_date(&state, service, task))
     }
 }

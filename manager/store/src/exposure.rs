@@ -61,17 +61,38 @@ impl State {
                 returning.push(route);
             }
         }
-        for route in keep_protections(&returning, &versions.present_routes) {
+        let mut kept = keep_protections(&returning, &versions.present_routes);
+        self.keep_inherited(&mut kept, present);
+        for route in kept {
             if let Some(cover) = serving(returning.iter(), &route.host, &route.path) {
                 let exposure = &mut exposures[owners[&cover.name()]];
                 let now = serving(versions.present_routes.iter(), &route.host, &route.path);
-                if route.is_protected() && now.is_some_and(|now| !now.refuses_visitors()) {
+                let is_open = now.is_some_and(|now| !self.effective_route(now).refuses_visitors());
+                if route.is_protected() && is_open {
                     exposure.closed_routes.push(route.clone());
                 }
                 exposure.routes.push(route);
             }
         }
         exposures
+    }
+
+    /// Lets the `routes` after a rollback keep what they inherit now, even if the route above them
+    /// leaves, or if their earlier options have declined it.
+    fn keep_inherited(&self, routes: &mut [Route], present: &[&Service]) {
+        for index in 0..routes.len() {
+            let route = &routes[index];
+            let Some((own, _)) = self.serving_route(&route.host, &route.path) else { continue };
+            let effective = self.effective_route(own);
+            if effective == *own || route.redirect.is_some() {
+                continue;
+            }
+            let foreign = self
+                .routes_of_host(&route.host)
+                .filter(|(_, owner)| present.iter().all(|service| service.id != owner.id));
+            let later = Vec::from_iter(foreign.map(|(other, _)| other).chain(&*routes).cloned());
+            routes[index].keep_inherited(&later, &effective);
+        }
     }
 }
 

@@ -81,6 +81,17 @@ impl State {
         candidates.into_iter().find(|(route, _)| route.has_name_of(found))
     }
 
+    /// Whether paths inherit protections. Those of an upgraded swarm stay open until it is settled.
+    pub fn paths_inherit(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.is_settled)
+    }
+
+    /// A route as the proxies serve it: with the protections that it inherits.
+    pub fn effective_route(&self, route: &Route) -> Route {
+        let others = self.routes_of_host(&route.host).map(|(other, _)| other);
+        if self.paths_inherit() { route.inheriting(others) } else { route.clone() }
+    }
+
     /// The routes of `host` and of all later hosts. None below [`ROUTE_LEVEL`].
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         let limit = if self.has_reached(ROUTE_LEVEL) { usize::MAX } else { 0 };

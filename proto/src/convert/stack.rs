@@ -32,7 +32,9 @@ messages! {
     required FoundPath = objects::FoundPath { is_empty, identity }
     required BuildRecord = objects::BuildRecord { service, image, inputs, paths, bases }
     required BaseImage = objects::BaseImage { name, id, swarm_digest }
-    omitted FileNotes = objects::FileNotes { directory, inode, repository, warnings }
+    omitted FileNotes = objects::FileNotes {
+        directory, inode, repository, warnings, variables, consents,
+    }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,
     }

@@ -1135,6 +1135,9 @@ pub struct DeployStackRequest {
         ::prost::alloc::string::String,
         UpdateDefaults,
     >,
+    /// The services whose images must come from their registries, if their tags are looked up.
+    #[prost(string, repeated, tag = "70")]
+    pub pulled_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The key of the node for a new stack with Compose's rules.
     #[prost(string, optional, tag = "60")]
     pub node: ::core::option::Option<::prost::alloc::string::String>,
@@ -2117,6 +2120,8 @@ pub enum RiskKind {
     NoNode = 8,
     AddedLimit = 9,
     Unprotected = 10,
+    Leftover = 20,
+    PrivateFile = 21,
     OtherVersion = 11,
     OtherProject = 12,
     Unsaved = 13,
@@ -2139,6 +2144,8 @@ impl RiskKind {
             Self::NoNode => "RISK_KIND_NO_NODE",
             Self::AddedLimit => "RISK_KIND_ADDED_LIMIT",
             Self::Unprotected => "RISK_KIND_UNPROTECTED",
+            Self::Leftover => "RISK_KIND_LEFTOVER",
+            Self::PrivateFile => "RISK_KIND_PRIVATE_FILE",
             Self::OtherVersion => "RISK_KIND_OTHER_VERSION",
             Self::OtherProject => "RISK_KIND_OTHER_PROJECT",
             Self::Unsaved => "RISK_KIND_UNSAVED",
@@ -2158,6 +2165,8 @@ impl RiskKind {
             "RISK_KIND_NO_NODE" => Some(Self::NoNode),
             "RISK_KIND_ADDED_LIMIT" => Some(Self::AddedLimit),
             "RISK_KIND_UNPROTECTED" => Some(Self::Unprotected),
+            "RISK_KIND_LEFTOVER" => Some(Self::Leftover),
+            "RISK_KIND_PRIVATE_FILE" => Some(Self::PrivateFile),
             "RISK_KIND_OTHER_VERSION" => Some(Self::OtherVersion),
             "RISK_KIND_OTHER_PROJECT" => Some(Self::OtherProject),
             "RISK_KIND_UNSAVED" => Some(Self::Unsaved),

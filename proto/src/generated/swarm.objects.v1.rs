@@ -1862,6 +1862,12 @@ pub struct FileNotes {
     /// The warnings about the files, which the next deployment does not repeat.
     #[prost(fixed32, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<u32>,
+    /// The names of the variables that have had a value.
+    #[prost(fixed32, repeated, tag = "4")]
+    pub variables: ::prost::alloc::vec::Vec<u32>,
+    /// The private files that a user has agreed to send.
+    #[prost(fixed32, repeated, tag = "5")]
+    pub consents: ::prost::alloc::vec::Vec<u32>,
 }
 /// The objects of a stack before its last deployment.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -351,12 +351,16 @@ impl Respond for ContainerRouter {
         };
         // Requests that enter a container have events. Those that only inspect it are not audited.
         let is_audited = description.events().is_some();
+        let uri = request.uri().clone();
         let response = self.route(&origin, description, request).await;
         if let Err(refused) = &response
             && is_audited
         {
             let key = container_header.as_ref().and_then(|value| value.to_str().ok());
             self.audit.record_refusal(&author, key, refused.message());
+        }
+        if origin.peer.caller() == Caller::Reader {
+            return super::reader::without_values(uri.path(), response?).await;
         }
         response
     }

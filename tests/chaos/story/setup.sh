@@ -67,7 +67,7 @@ secrets:
 x-swarm:
   route:
     - www.example.com,service=web,port=8080,maintenance=${MAINTENANCE:-false}
-    - www.example.com/admin,service=web,port=8080,auth=secret:staff
+    - www.example.com/admin,service=web,port=8080,auth=secret:staff,maintenance=false
 END
 cat > app/Dockerfile << 'END'
 FROM postgres:15 AS client

@@ -52,17 +52,23 @@ impl Route {
             "strip" => self.strips = parse_switch(key, value)?,
             "timeout" => self.timeout = parse_timeout(value)?,
             "redirect" => self.redirect = Some(parse_redirect(value)?),
+            "auth" if value == "off" => self.exemptions.auth = true,
             "auth" => {
-                let problem = "auth must be secret:NAME, a secret with lines of user:password";
+                let problem =
+                    "auth must be off or secret:NAME, a secret with lines of user:password";
                 self.auth = Some(name_after("secret:", value).ok_or(problem)?);
             }
+            "allow" if value == "all" => self.exemptions.allow = true,
             "allow" => self.allow = parse_networks(value)?,
             "compress" => self.compresses = parse_switch(key, value)?,
             "error-page" => {
                 let problem = "error-page must be config:NAME, a config with HTML";
                 self.error_page = Some(name_after("config:", value).ok_or(problem)?);
             }
-            "maintenance" => self.is_in_maintenance = parse_switch(key, value)?,
+            "maintenance" => {
+                self.is_in_maintenance = parse_switch(key, value)?;
+                self.exemptions.maintenance = !self.is_in_maintenance;
+            }
             _ if parse_network(key).is_ok() => {
                 return Err("separate the networks of allow with +, as in allow=A+B".to_owned());
             }

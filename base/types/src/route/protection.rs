@@ -1,7 +1,7 @@
 //! The protections of routes: passwords and lists of addresses.
 //!
 //! A protection covers all requests that its route serves. So it also ends when `example.com/admin`
-//! is removed beside an open `example.com`, or when an open route is added below it.
+//! is removed beside an open `example.com`. The routes below it [inherit](super::inheritance) it.
 //!
 //! Protections and maintenance are no part of a release: a rollback admits no one that the present
 //! routes refuse, and starts no maintenance. For example, the earlier route has `allow=A+B` and
@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
-use super::Route;
 use super::options::NETWORKS_MAX;
+use super::{Exemptions, Route};
 
 impl Route {
     /// Whether `allow` protects it. During maintenance, the list only names those who may test it.
@@ -44,6 +44,26 @@ impl Route {
             narrowed(&self.allow, &other.allow)
         };
         self.is_in_maintenance |= other.is_in_maintenance;
+        if self.has_name_of(other) {
+            self.exemptions.maintenance = other.exemptions.maintenance;
+        }
+        self.tidy_exemptions();
+    }
+
+    /// Takes over those protections of `present` that it would lack among the `routes` after a
+    /// rollback. The ones that it still inherits stay those of the routes above it.
+    pub fn keep_inherited(&mut self, routes: &[Self], present: &Self) {
+        let unaided = self.inheriting(routes);
+        let mut needed = unaided.clone();
+        needed.protect_like(present);
+        if needed.auth != unaided.auth {
+            self.auth = needed.auth;
+        }
+        if needed.allow != unaided.allow || needed.is_in_maintenance != unaided.is_in_maintenance {
+            self.allow = needed.allow;
+            self.is_in_maintenance = needed.is_in_maintenance;
+        }
+        self.tidy_exemptions();
     }
 
     /// Its protections and its maintenance in words, such as `password` and `only 2 networks`.
@@ -110,6 +130,7 @@ pub fn differ_only_in_protections(earlier: &[Route], later: &[Route]) -> bool {
             auth: None,
             allow: vec![],
             is_in_maintenance: false,
+            exemptions: Exemptions::default(),
             ..route.clone()
         };
         routes.iter().map(|route| open(route).to_string()).collect()
@@ -223,6 +244,11 @@ mod tests {
             ("a.test", "a.test,allow=::1,maintenance,compress", "a.test,allow=::1,maintenance"),
             ("a.test", "a.test a.test/x,maintenance", "a.test a.test/x,maintenance"),
             ("a.test", "a.test,maintenance a.test/x", "a.test,maintenance a.test/x"),
+            (
+                "a.test",
+                "a.test,maintenance a.test/x,maintenance=false",
+                "a.test,maintenance a.test/x,maintenance=false",
+            ),
             (
                 "*.a.test,tls=off",
                 "*.a.test,tls=off,maintenance b.a.test",

@@ -82,6 +82,12 @@ pub fn misspelled_setting(key: &str) -> Option<&'static str> {
     nearest.filter(|_| !OF_OTHER_PROGRAMS.contains(&word))
 }
 
+/// Whether a setting only has an effect among the labels of a service.
+#[must_use]
+pub fn is_of_services(key: &str) -> bool {
+    ALL.contains(&key) || crate::schedule::LABELS.contains(&key)
+}
+
 fn settings() -> impl DoubleEndedIterator<Item = &'static str> {
     ALL.into_iter().chain(crate::schedule::LABELS).chain(OF_CONTAINERS)
 }

@@ -15,29 +15,13 @@ impl TaskSpec {
     /// where it quotes a variable, an argument, a label or an option of a driver.
     #[must_use]
     pub fn public_error(&self, error: &str) -> String {
-        let text = program_output::without(error);
-        if text.is_empty() {
-            return String::new();
-        }
-        // Values can overlap, so all are found before any is replaced.
-        let mut is_private = vec![false; text.len()];
-        for value in self.private_values().filter(|value| value.len() >= VALUE_BYTES_MIN) {
-            let quoted = format!("{value:?}");
-            for form in [value, &quoted[1..quoted.len() - 1]] {
-                for (start, _) in text.match_indices(form) {
-                    is_private[start..start + form.len()].fill(true);
-                }
-            }
-        }
-        let mut public = String::new();
-        for (index, character) in text.char_indices() {
-            if !is_private[index] {
-                public.push(character);
-            } else if index == 0 || !is_private[index - 1] {
-                public.push_str(HIDDEN);
-            }
-        }
-        public
+        let labels = self.container.labels.values().map(String::as_str);
+        replace_values(program_output::without(error), self.private_values().chain(labels))
+    }
+
+    /// A text with [`HIDDEN`] where it quotes a variable, an argument or an option of a driver.
+    pub(crate) fn without_values(&self, text: &str) -> String {
+        replace_values(text, self.private_values())
     }
 
     fn private_values(&self) -> impl Iterator<Item = &str> {
@@ -54,9 +38,34 @@ impl TaskSpec {
         let option_values = options
             .flat_map(|list| list.split(','))
             .map(|option| option.split_once('=').map_or(option, |(_, value)| value));
-        let texts = arguments.map(|(_, word)| word).chain(checks).chain(container.labels.values());
+        let texts = arguments.map(|(_, word)| word).chain(checks);
         texts.map(String::as_str).chain(variables).chain(option_values)
     }
+}
+
+fn replace_values<'v>(text: &str, values: impl Iterator<Item = &'v str>) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
+    // Values can overlap, so all are found before any is replaced.
+    let mut is_private = vec![false; text.len()];
+    for value in values.filter(|value| value.len() >= VALUE_BYTES_MIN) {
+        let quoted = format!("{value:?}");
+        for form in [value, &quoted[1..quoted.len() - 1]] {
+            for (start, _) in text.match_indices(form) {
+                is_private[start..start + form.len()].fill(true);
+            }
+        }
+    }
+    let mut public = String::new();
+    for (index, character) in text.char_indices() {
+        if !is_private[index] {
+            public.push(character);
+        } else if index == 0 || !is_private[index - 1] {
+            public.push_str(HIDDEN);
+        }
+    }
+    public
 }
 
 #[cfg(test)]

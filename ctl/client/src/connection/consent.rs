@@ -11,6 +11,7 @@ use tonic::transport::Error;
 use tower::ServiceExt as _;
 use types::risk::RiskKinds;
 
+use crate::connection::connect::Connection;
 use crate::connection::stale::ControlChannel;
 use crate::output;
 
@@ -72,4 +73,18 @@ fn refusal(response: &Response<Body>) -> Option<(String, RiskKinds)> {
 pub async fn confirm(kinds: &RiskKinds) -> bool {
     let question = format!("This has the risk {kinds}.");
     matches!(output::confirm_or_recommend(&question, "--accept").await, Ok(true))
+}
+
+/// Fails unless the user accepts these kinds of the risks that a deployment has just printed.
+pub async fn confirm_deployment(
+    connection: &Connection,
+    kinds: &RiskKinds,
+) -> Result<(), crate::error::Error> {
+    let open = RiskKinds(&kinds.0 - &connection.accepted().0);
+    if open.0.is_empty() || confirm(&open).await {
+        return Ok(());
+    }
+    Err(crate::error::Error::Failed(format!(
+        "nothing was deployed: remove the risk that the warnings name, or accept it with --accept {open}"
+    )))
 }

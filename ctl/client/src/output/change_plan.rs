@@ -29,7 +29,7 @@ impl PlanFlags {
     #[must_use]
     pub fn visible(&self, mut plan: ChangePlan) -> ChangePlan {
         if !self.show_values {
-            report::changes::hide_values(&mut plan);
+            types::hidden::hide_values(&mut plan);
         }
         plan
     }

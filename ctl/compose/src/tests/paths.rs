@@ -72,7 +72,7 @@ fn paths_of_included_files_are_listed_with_those_of_the_project() {
 fn deployed_data_stays_at_its_path() {
     let first = mounting("./data ./key").with_file("key", "").load(COMPOSE_STACK).unwrap();
     let volumes = ["app.dir.data".to_owned()].into();
-    let deployed = Deployed { services: first.stack().services, volumes };
+    let deployed = Deployed { services: first.stack().services, volumes, ..Deployed::default() };
     let input = Input { deployed, ..default_input(COMPOSE_STACK) };
     // This checkout lacks the file `key`.
     let project = load(&input, &mounting("./data/db ./key")).unwrap();
@@ -88,8 +88,10 @@ fn leftover_volume_of_another_directory_hides_no_data() {
     {
         let services = mounting(earlier).load(COMPOSE_STACK).unwrap().stack().services;
         let volumes = ["app.dir", "app.dir.data"].map(str::to_owned).into();
-        let input =
-            Input { deployed: Deployed { services, volumes }, ..default_input(COMPOSE_STACK) };
+        let input = Input {
+            deployed: Deployed { services, volumes, ..Deployed::default() },
+            ..default_input(COMPOSE_STACK)
+        };
         let project = load(&input, &mounting("./data")).unwrap();
         assert_eq!(sources(&project.stack().services[0]), expected, "{earlier}");
     }

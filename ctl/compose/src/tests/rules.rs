@@ -41,28 +41,16 @@ fn files_are_read_as_by_compose_with_any_line_ends() {
 }
 
 #[test]
-fn unquoted_values_and_commands_are_only_rewritten_under_composes_rules() {
-    let changed = [
-        ("True", "true"),
-        ("FALSE", "false"),
-        ("1.0", "1"),
-        ("-0.50", "-0.5"),
-        ("022", "18"),
-        ("08", "8"),
-        ("0x10", "16"),
-        ("1_000", "1000"),
-    ];
-    let kept = ["0", "yes", "1.2.3", "0-5", "inf", "_1", "12345678901234567890123"];
+fn unquoted_booleans_are_the_only_values_that_composes_rules_rewrite() {
+    let changed = [("True", "true"), ("FALSE", "false")];
+    let kept = ["0", "yes", "1.0", "3.10", "0123", "08", "0x10", "1_000"];
     for (written, read) in changed.into_iter().chain(kept.map(|text| (text, text))) {
-        let keys = format!(
-            "environment: {{<<: {{A: {written}}}, B: '{written}', C: $V}}, command: a && b"
-        );
+        let keys = format!("environment: {{<<: {{A: {written}}}, B: '{written}', C: $V}}");
         let source = file(&keys, "").with_variable("V", written);
-        for (target, value, words) in [(COMPOSE_STACK, read, 1), (DOCKER_STACK, written, 3)] {
+        for (target, value) in [(COMPOSE_STACK, read), (DOCKER_STACK, written)] {
             let stack = source.load(target).unwrap().stack();
             let container = &stack.services[0].task.container;
             assert_eq!(container.env.join(" "), format!("A={value} B={written} C={written}"));
-            assert_eq!(container.args.len(), words);
         }
     }
 }

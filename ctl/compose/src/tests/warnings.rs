@@ -19,8 +19,6 @@ fn keys_that_docker_ignores_have_no_effect_and_warn_unless_ignored() {
     for (keys, expected) in [
         ("privileged: true", "use \"cap_add\""),
         ("links: [c]", "service \"c\" does not exist"),
-        ("network_mode: 'container:c'", "connect both services"),
-        ("network_mode: 'service:b'", "bypasses the other service"),
         ("networks: {default: {ipv4_address: 10.0.0.9}}", "tasks get"),
         ("deploy: {placement: {preferences: [{spread: node.id}]}}", "use node.labels.NAME"),
         ("depends_on: [c]", "service \"c\" does not exist"),
@@ -84,41 +82,4 @@ fn misplaced_or_misspelled_swarm_labels_are_reported() {
     }
     let keys = "labels: [swarm.network-send-bps=1m], deploy: {labels: [swarm.route=a.example]}";
     assert_eq!(warnings(&load_with(keys, &[])), "");
-}
-
-#[test]
-fn environment_file_loses_no_dollar_without_a_warning() {
-    let lossy = "A=\"two\nlines\"\n# comment\nP=ab$cdef$ghi\nQ=\"${cdef}\"\n";
-    let correct = "A=1\nB=$A\nC='$cdef'\nD=${cdef:-}\nE=\"\\$cdef\"\nF=$$cdef\nG=a$1$\n";
-    let plain = "services: {a: {image: x}}";
-    let with_file = "services: {a: {image: x, env_file: x.env}, b: {image: x, env_file: x.env}}";
-    let including = "include: [{path: sub.yaml, env_file: x.env}]";
-    for (compose, file, env_files) in [
-        (plain, ".env", vec![]),
-        (plain, "x.env", vec!["x.env".to_owned()]),
-        (with_file, "x.env", vec![]),
-        (including, "x.env", vec![]),
-    ] {
-        for target in [Target::Containers, Target::Stack(types::stack::Rules::Compose)] {
-            let input = Input { env_files: env_files.clone(), ..default_input(target) };
-            let warnings_for = |text: &str| {
-                let source =
-                    FakeSource::new(compose).with_file("sub.yaml", plain).with_file(file, text);
-                warnings(&load(&input, &source).unwrap())
-            };
-            let text = warnings_for(lossy);
-            assert_eq!(text.lines().count(), 2, "{compose}: {text}");
-            for part in [&format!("{file}:4:1: P: "), &format!("{file}:5:1: Q: "), "single quotes"]
-            {
-                assert!(text.contains(part), "{compose}: {text}");
-            }
-            assert!(!text.contains("cdef"), "{text}");
-            assert_eq!(warnings_for(correct), "", "{compose}");
-        }
-    }
-    // Docker's rules interpolate `.env`, but keep each `$` of an `env_file`.
-    for (compose, file, is_lost) in [(plain, ".env", true), (with_file, "x.env", false)] {
-        let project = FakeSource::new(compose).with_file(file, "P=a$b").load(DOCKER_STACK).unwrap();
-        assert_eq!(warnings(&project).contains("single quotes"), is_lost, "{file}");
-    }
 }

@@ -3,7 +3,10 @@
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{FinishUpgradeRequest, ListBackupsRequest, ListServicesRequest};
+use proto::control::{
+    FinishUpgradeRequest, ListBackupsRequest, ListRoutesRequest, ListServicesRequest,
+};
+use types::route::RouteList;
 
 use super::Upgrade;
 
@@ -18,6 +21,7 @@ pub(super) async fn run(flags: &Upgrade, connection: &Connection) -> Result<(), 
         ctl_client::unnamed_data::print(connection).await?;
     }
     print_ports(connection).await?;
+    print_closing_paths(connection).await?;
     if flags.plan {
         return Ok(());
     }
@@ -47,4 +51,23 @@ async fn print_ports(connection: &Connection) -> Result<(), Error> {
          those that visitors need.",
     )?;
     Ok(lines.into_iter().try_for_each(output::line)?)
+}
+
+/// Lists the paths that begin to inherit the protections of the routes above them.
+async fn print_closing_paths(connection: &Connection) -> Result<(), Error> {
+    let listed = connection.control().list_routes(ListRoutesRequest::default()).await?;
+    let RouteList { routes, .. } = listed.try_into()?;
+    let closing = Vec::from_iter(routes.iter().filter_map(|status| {
+        let later = status.route.inheriting(routes.iter().map(|other| &other.route));
+        let protection = later.protection().join(", ");
+        (later != status.route)
+            .then(|| format!("  {} of service {}: {protection}", later.name(), status.service))
+    }));
+    if !closing.is_empty() {
+        output::line(
+            "These paths will inherit protections, unless they get auth=off, allow=all or \
+             maintenance=false:",
+        )?;
+    }
+    Ok(closing.into_iter().try_for_each(output::line)?)
 }

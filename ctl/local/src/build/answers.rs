@@ -24,8 +24,9 @@ use super::caches::CacheSource;
 use super::context::{self, Archive, BuildFiles, Listed, Source};
 use super::inputs::{Reading, Sent};
 use super::options::Secret;
+use super::private::{Consents, Sieve};
 use super::{Build, send};
-use crate::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide};
+use crate::outgoing::Verdict;
 
 /// Maximum size of the files in a message. Larger messages do not stay in the processor's cache.
 const CONTENT_BYTES_MAX: usize = 120 << 10;
@@ -39,29 +40,35 @@ const ONLY_FILE: u32 = 0;
 /// The rules for the files that are listed, besides the paths that the node names.
 #[derive(Default)]
 pub(super) struct Selection {
-    pub(super) private: PrivateFiles,
-    /// The warnings about private files, which would otherwise vanish among the progress.
-    pub(super) warnings: RefCell<BTreeSet<String>>,
+    pub(super) sieve: Sieve,
+    pub(super) consents: Consents,
+    /// The lines about private files, which would otherwise vanish among the progress.
+    pub(super) notes: RefCell<BTreeSet<String>>,
+    /// The questions that have ended the build.
+    pub(super) questions: RefCell<BTreeSet<String>>,
     /// The listings for the paths that the node has named.
     pub(super) sent: RefCell<Vec<Sent>>,
 }
 
 impl Selection {
-    /// Adds a warning for each private file in the listing of a directory.
-    fn check(&self, directory: &Path, listed: &Listed) {
-        let inodes: BTreeSet<u64> = self.private.ids().map(|(_device, inode)| inode).collect();
-        for file in listed.files.iter().filter(|file| inodes.contains(&file.inode)) {
-            let verdict = decide(Outgoing {
-                name: &file.path,
-                carrier: Carrier::Build,
-                private: self.private.at(&directory.join(&file.path)),
-                is_outside: false,
-                is_deployed: false,
-            });
-            if let Verdict::Warn(warning) = verdict {
-                self.warnings.borrow_mut().insert(warning);
+    /// Removes the private files from a listing. Fails if one needs the consent of the user.
+    fn sift(
+        &self,
+        directory: &Path,
+        paths: &[ReadPath],
+        listed: &mut Listed,
+    ) -> Result<(), String> {
+        let mut notes = self.notes.borrow_mut();
+        let mut questions = self.questions.borrow_mut();
+        for verdict in self.sieve.sift(directory, paths, listed) {
+            match verdict {
+                Verdict::Warn(warning) => notes.extend([format!("warning: {warning}")]),
+                Verdict::Omit(line) => notes.extend([line]),
+                Verdict::Ask(text) if !self.consents.has(&text) => questions.extend([text]),
+                Verdict::Ask(_) | Verdict::Send => {}
             }
         }
+        if questions.is_empty() { Ok(()) } else { Err("a private file needs consent".to_owned()) }
     }
 }
 
@@ -204,7 +211,7 @@ impl<'a> Answers<'a> {
         }
         listed.narrow(paths);
         if let Some((directory, _ignore)) = self.directories.get(context) {
-            self.selection.check(directory, &listed);
+            self.selection.sift(directory, paths, &mut listed)?;
         }
         let mut file_batches = listed.files.chunks(MESSAGE_FILES_MAX).peekable();
         let mut unlisted_batches = listed.unlisted.chunks(MESSAGE_FILES_MAX).peekable();

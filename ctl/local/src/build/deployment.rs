@@ -15,6 +15,7 @@ use types::stack::builds::{BaseImage, BuildRecord};
 
 use super::credentials::possible_images;
 use super::inputs::Inputs;
+use super::private::{Consents, Sieve};
 use super::project::{BuiltServices, WarnsOf, build, needs_build_or_warns, prepare};
 
 /// The result for the image of a service with a section `build`.
@@ -73,19 +74,21 @@ pub struct Builds<'a> {
 type Images = BTreeMap<String, Image>;
 
 impl<'a> Builds<'a> {
-    /// The image of each service that has sources, by the key of the service.
+    /// The image of each service that has sources, by the key of the service. `consents` gets those
+    /// that the user gives meanwhile.
     #[boxed::local_future]
     pub async fn run(
         &self,
         goal: Goal,
         warns_of: WarnsOf<'_>,
+        consents: &mut Consents,
     ) -> Result<BTreeMap<String, Image>, Error> {
         let flags: &[&str] = match self.cache {
             Cache::Used => &[],
             Cache::Ignored => &["--no-cache"],
         };
         let mut images = Images::new();
-        let mut built = BuiltServices::default();
+        let mut built = BuiltServices::with(consents.clone());
         for service in self.with_bases(self.project.start_order()) {
             if !needs_build_or_warns(self.connection, service, warns_of).await? {
                 continue;
@@ -111,6 +114,7 @@ impl<'a> Builds<'a> {
             };
             images.insert(service.name.clone(), image);
         }
+        *consents = built.consents;
         Ok(images)
     }
 
@@ -163,7 +167,7 @@ impl<'a> Builds<'a> {
         let other_tags = build.tag.iter().filter(|tag| *tag != service.image());
         let contexts = &service.build.as_ref()?.services;
         let outer = (self.written(service), Vec::from_iter(other_tags), contexts, of_bases);
-        Inputs::of(&build, &files, &outer)
+        Inputs::of(&build, &files, Sieve::of(self.project, &build), &outer)
     }
 
     fn is_forced(&self, service: &Service) -> bool {

@@ -20,6 +20,7 @@ use serde_json::json;
 use super::Build;
 use super::answers::{Directories, directories, open};
 use super::context::{self, BuildFiles, DIRECTORY, Listed, Source, TYPE_MASK};
+use super::private::Sieve;
 
 const GROUP_WRITE: u32 = 0o020;
 const GIT: &str = ".git";
@@ -48,12 +49,18 @@ pub(super) type Sent = (Reading, Arc<Listed>);
 pub(super) struct Inputs {
     options: Digest,
     directories: Directories,
+    sieve: Sieve,
 }
 
 impl Inputs {
     /// `None` unless the Dockerfile is valid, and all contexts are directories or images. `outer` has
     /// the further inputs that only the project knows.
-    pub(super) fn of(build: &Build, files: &BuildFiles, outer: &impl Serialize) -> Option<Self> {
+    pub(super) fn of(
+        build: &Build,
+        files: &BuildFiles,
+        sieve: Sieve,
+        outer: &impl Serialize,
+    ) -> Option<Self> {
         let mut named = Start::default();
         build.build_context.iter().for_each(|context| context.add_to(&mut named));
         if !matches!(files.source, Source::Directory(_)) || !named.context_urls.is_empty() {
@@ -71,7 +78,7 @@ impl Inputs {
             outer,
         ]);
         let directories = directories(files, build).ok()?;
-        Some(Self { options: Digest::of(options.to_string().as_bytes()), directories })
+        Some(Self { options: Digest::of(options.to_string().as_bytes()), directories, sieve })
     }
 
     /// Whether a record with this digest and these paths has the present inputs. A file that cannot
@@ -102,8 +109,10 @@ impl Inputs {
         let paths = reading.paths.iter().cloned();
         let read =
             paths.map(|(path, excluded, is_recursive)| ReadPath { path, excluded, is_recursive });
+        let sources = Vec::from_iter(read);
         let mut listed = context::list(directory, ignore)?;
-        listed.narrow(&read.collect::<Vec<_>>());
+        listed.narrow(&sources);
+        self.sieve.sift(directory, &sources, &mut listed);
         Ok((directory, listed))
     }
 
@@ -202,7 +211,7 @@ mod tests {
     fn inputs(dir: &TempDir, flags: &str) -> Option<Inputs> {
         let arguments = flags.split_whitespace().chain(dir.path().to_str());
         let build = Flags::try_parse_from(arguments).unwrap().build;
-        Inputs::of(&build, &build.files().unwrap(), &"web")
+        Inputs::of(&build, &build.files().unwrap(), Sieve::default(), &"web")
     }
 
     fn send(inputs: &Inputs, path: &str) -> [Sent; 1] {

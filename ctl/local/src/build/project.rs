@@ -12,9 +12,10 @@ use types::stack::Rules;
 
 use super::context::{BuildFiles, default_dockerfile};
 use super::options::Secret;
+use super::private::{Consents, Sieve};
 use super::{Build, Outcome};
 use crate::container::new::{Image, PullPolicy};
-use crate::outgoing::{PrivateFiles, Verdict, decide_about_context};
+use crate::outgoing::{Verdict, decide_about_context, decide_about_secret};
 
 // Parses the section `build` of a service as the command line of `swarmctl build`.
 #[derive(Parser)]
@@ -27,11 +28,19 @@ pub(super) struct Flags {
 /// The image digest of each service that a command has handled; `None` if no build was needed. The
 /// digest is empty after `--check`, which builds no image.
 #[derive(Default)]
-pub struct BuiltServices(BTreeMap<String, Option<String>>);
+pub struct BuiltServices {
+    digests: BTreeMap<String, Option<String>>,
+    /// The private files that their builds may read.
+    pub(super) consents: Consents,
+}
 
 impl BuiltServices {
+    pub(super) fn with(consents: Consents) -> Self {
+        Self { digests: BTreeMap::new(), consents }
+    }
+
     pub(super) fn contains(&self, service: &Service) -> bool {
-        self.0.contains_key(&service.name)
+        self.digests.contains_key(&service.name)
     }
 }
 
@@ -43,7 +52,7 @@ pub async fn build(
     project: &Project,
     service: &Service,
     flags: &[&str],
-    BuiltServices(built): &mut BuiltServices,
+    BuiltServices { digests: built, consents }: &mut BuiltServices,
 ) -> Result<Option<Outcome>, Error> {
     let mut base_images = BTreeMap::new();
     // Bases are neither pushed nor only checked: even `--check` of the service needs their images.
@@ -52,7 +61,7 @@ pub async fn build(
     for base in project.build_bases(service).map_err(Error::Failed)? {
         if !built.contains_key(&base.name) {
             let outcome = if needs_build(connection, base).await? {
-                build_one(connection, project, base, &base_flags, &base_images).await?
+                build_one(connection, project, base, &base_flags, &base_images, consents).await?
             } else {
                 None
             };
@@ -70,7 +79,7 @@ pub async fn build(
         // The image was already built as the base of another service, so reuse the cached result.
         flags.retain(|flag| !matches!(*flag, "--no-cache" | "--pull"));
     }
-    let outcome = build_one(connection, project, service, &flags, &base_images).await?;
+    let outcome = build_one(connection, project, service, &flags, &base_images, consents).await?;
     // A service that was only checked must still be built if a later one needs it as its base.
     if !flags.contains(&"--check") {
         let digest = outcome.as_ref().map(|outcome| outcome.built.digest.clone());
@@ -86,23 +95,24 @@ async fn build_one(
     service: &Service,
     flags: &[&str],
     base_images: &BTreeMap<String, String>,
+    consents: &mut Consents,
 ) -> Result<Option<Outcome>, Error> {
-    if service.build.is_none() {
-        return Ok(None);
-    }
+    let Some(section) = &service.build else { return Ok(None) };
     let (build, files) = prepare(project, service, flags, base_images)?;
     // `compose up` is for the user's own machine, where mounts from outside need no consent either.
     if project.is_stack() {
         let named = build.build_context.iter().filter_map(|context| context.directory());
         // A URL is no path that exists.
-        for context in named.chain([build.path.clone()]).filter(|path| path.exists()) {
-            if let Verdict::Warn(warning) = decide_about_context(&context, &project.directory) {
-                output::note(format_args!("warning: {warning}"));
-            }
-        }
+        let contexts = named.chain([build.path.clone()]).filter(|path| path.exists());
+        let of_secrets = section.secret_keys().map(|key| decide_about_secret(project, key));
+        let questions = contexts
+            .map(|context| decide_about_context(&context, &project.directory))
+            .chain(of_secrets)
+            .filter_map(|verdict| if let Verdict::Ask(text) = verdict { Some(text) } else { None });
+        consents.obtain(connection, questions.collect()).await?;
     }
     output::note(format_args!("Building {}", service.image()));
-    Box::pin(build.build(connection, &files, PrivateFiles::of(project))).await.map(Some)
+    Box::pin(build.build(connection, &files, Sieve::of(project, &build), consents)).await.map(Some)
 }
 
 /// Turns the section `build` of a service into a command, and reads its Dockerfile.

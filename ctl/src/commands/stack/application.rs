@@ -52,7 +52,7 @@ pub(crate) struct DeployApplication {
     /// Save the data before a release with a pause of up to 60 s, or save none [default: all, within 10 s]
     #[arg(long, value_enum, value_name = "WHICH")]
     save_data: Option<SaveData>,
-    /// Do not ask before private files are sent
+    /// Do not ask before many files are sent, or files on a node are replaced
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use compose::{Project, Service};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
+use ctl_local::build::Consents;
 use ctl_local::build::deployment::{Builds, Cache, Goal, Image, Novelty};
 use types::deployer::PENDING_BUILD_LABEL;
 use types::stack::STACK_IMAGE_LABEL;
@@ -77,8 +78,10 @@ impl StackBuilds {
             reusable: &self.reusable,
             cache: if flags.no_cache { Cache::Ignored } else { Cache::Used },
         };
+        let mut consents = Consents(std::mem::take(&mut notes.present.consents));
         let mut is_new = |service: &Service| notes.add(&format!("no sources of {}", service.name));
-        let images = builds.run(goal, &mut is_new).await?;
+        let images = builds.run(goal, &mut is_new, &mut consents).await?;
+        notes.present.consents = consents.0;
         let mut unbuilt = BTreeMap::new();
         for (service, spec) in project.services.iter().zip(&mut spec.services) {
             // A job such as a migration often names a built image, and has no build of its own.

@@ -20,6 +20,7 @@ use types::{ChangePlan, ServiceSpec, StackSpec};
 use super::builds::{StackBuilds, Unbuilt};
 use super::draft::{Draft, Plan};
 use super::files::Files;
+use super::leftovers::{self, Refused};
 use super::notes::Notes;
 use super::predecessors::Predecessors;
 use super::question::confirm_risks;
@@ -27,7 +28,7 @@ use super::renamed::NameSource;
 use super::request::{DeployFlags, plan_or_problems, set_spec};
 use super::stored::{Choice, Stored};
 use super::transfer::{IfChanged, Transfer, specs};
-use super::{commit, failure, renamed, survey};
+use super::{commit, renamed, survey};
 
 /// The Compose files that the options of a command name.
 pub(super) struct FileSource<'a> {
@@ -49,6 +50,7 @@ pub(super) struct Checkout {
     pub(super) unbuilt: BTreeMap<String, Unbuilt>,
     notes: Notes,
     predecessors: Predecessors,
+    leftovers: Vec<Risk>,
     if_changed: IfChanged,
 }
 
@@ -98,6 +100,7 @@ impl FileSource<'_> {
             unbuilt: BTreeMap::new(),
             notes,
             predecessors,
+            leftovers: vec![],
             if_changed: flags.if_changed(),
         };
         let stack = checkout.project.name.clone();
@@ -106,8 +109,11 @@ impl FileSource<'_> {
                 "Stack {stack} keeps Docker's rules: `--rules compose` converts it."
             ));
         }
-        if !choice.is_of_stack_command() && !flags.prune && mistake.is_none() {
-            checkout.warn_of_leftovers();
+        if !flags.prune {
+            let refused =
+                if choice.is_of_stack_command() { Refused::Open } else { Refused::Running };
+            let Checkout { project, deployed, notes, .. } = &mut checkout;
+            checkout.leftovers = leftovers::risks(project, deployed, refused, notes);
         }
         // This precedes the builds, which would take the names of the other application's images.
         if goal == Goal::Deploy {
@@ -130,11 +136,22 @@ impl FileSource<'_> {
             builds: images.records.iter().map(Into::into).collect(),
             commit: commit.as_ref().map(Into::into),
             node: self.node,
+            pulled_images: pulled_images(project),
             survey: Some((&survey).into()),
             ..flags.request(&connection, spec).await?
         };
         Ok(Draft { connection, stack, request, checkout: Some(checkout) })
     }
+}
+
+/// The services with `pull_policy: always`. An image that the project builds is in no registry.
+fn pulled_images(project: &Project) -> Vec<String> {
+    let is_built = |image: &str| {
+        project.services.iter().any(|other| other.build.is_some() && other.image() == image)
+    };
+    let pulled = project.services.iter().filter(|service| service.pull == compose::Pull::Always);
+    let foreign = pulled.filter(|service| !is_built(service.image()));
+    foreign.map(|service| project.service_name(&service.name)).collect()
 }
 
 /// Reads the files in the way that the stored state of their stack demands.
@@ -168,22 +185,6 @@ impl Checkout {
         names
     }
 
-    fn warn_of_leftovers(&mut self) {
-        let leftovers = self.unlisted();
-        if leftovers.is_empty() {
-            return;
-        }
-        let warning = format!(
-            "warning: stack {} keeps services that the files lack or do not enable ({}): --prune \
-             removes them",
-            self.project.name,
-            failure::list(&leftovers)
-        );
-        if self.notes.add(&warning) {
-            output::note(warning);
-        }
-    }
-
     /// Plans the deployment. The `request` gets the spec with the versions of the mounted files,
     /// the nodes of their volumes, and the notes.
     #[boxed::local_future]
@@ -202,13 +203,14 @@ impl Checkout {
             changes = self.dry_run(connection, request).await?;
         }
         transfer.of_docker.clone_from(&self.predecessors.sent);
-        let Self { project, deployed, spec, notes, .. } = &*self;
+        let Self { project, deployed, spec, notes, .. } = &mut *self;
         transfer.in_specs = specs::verdicts(project, deployed, &spec.services, &changes, notes);
         changes.warnings.extend(transfer.warnings(&mut self.notes));
         request.notes = Some((&self.notes.present).into());
         // The managers do not know the mounts of local containers.
         let local_writers = self.local_writers(connection, &changes).await?;
         changes.risks.extend(self.predecessors.risks.iter().cloned().chain(local_writers));
+        changes.risks.extend(self.leftovers.iter().cloned());
         Ok(Plan { changes, transfer })
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct Deploy {
     deploy: DeployFlags,
     #[command(flatten)]
     wait: WaitFlags,
-    /// Do not ask before private files are sent
+    /// Do not ask before many files are sent, or files on a node are replaced
     #[arg(short, long)]
     yes: bool,
 }

@@ -20,7 +20,7 @@ use ctl_local::build::deployment::Goal;
 use proto::control::{AcceptedRisks, DeployStackRequest};
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
-use types::risk::RiskKinds;
+use types::risk::{RiskKind, RiskKinds};
 use types::stack::saving::SavedData;
 
 use super::draft::{Draft, Plan, Source};
@@ -28,6 +28,7 @@ use super::ending::{Achieved, Waiting, print_result};
 use super::progress::WaitFlags;
 use super::question::{Question, confirm_files, confirm_risks};
 use super::saving::{self, Report, SaveData, Tense};
+use super::transfer::FileRisk;
 use super::{plan, report};
 use crate::commands::service::Operation;
 use crate::commands::{backup, route};
@@ -112,8 +113,11 @@ impl Deployment<'_> {
         let file_risks = plan.transfer.risks();
         output::warnings(&plan.changes.warnings_and_risks());
         output::warnings(&file_risks);
-        confirm_risks(&draft.connection, &RiskKinds::unaccepted(&plan.changes.risks)).await?;
-        if self.question == Question::AboutFiles && !file_risks.is_empty() {
+        let is_leak = |risk: &FileRisk| matches!(risk, FileRisk::Leak(_));
+        let mut kinds = RiskKinds::unaccepted(&plan.changes.risks);
+        kinds.0.extend(file_risks.iter().any(is_leak).then_some(RiskKind::PrivateFile));
+        confirm_risks(&draft.connection, &kinds).await?;
+        if self.question == Question::AboutFiles && !file_risks.iter().all(is_leak) {
             confirm_files().await?;
         }
         Ok(())

@@ -57,6 +57,7 @@ impl Failure {
             let remedy = remedy(connection, stack).await;
             let services = Vec::from_iter(views.iter().map(|view| &view.service));
             lockouts = [lockouts_of(&services), closed_routes(&services)].concat();
+            lockouts.extend(super::protections::kept(plan, &services));
             after_rollback(&remedy, names, views.iter().map(|view| &view.service))
         } else if plan.objects.iter().all(|object| object.effect == ObjectEffect::Create) {
             format!(

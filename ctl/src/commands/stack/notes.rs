@@ -30,10 +30,12 @@ impl Notes {
             inode: inode_of(&directory),
             repository: place_in_repository(&directory).await.map(|place| fingerprint(&place)),
             warnings: BTreeSet::new(),
+            variables: project.variables.clone(),
+            consents: earlier.consents.clone(),
         };
         let mut notes = Self { earlier, present };
         for problem in &project.warnings {
-            if notes.add(&identity(project, problem)) {
+            if notes.add(&identity(problem)) {
                 output::note(format!("warning: {problem}"));
             }
         }
@@ -45,6 +47,13 @@ impl Notes {
         let number = fingerprint(warning);
         self.present.warnings.insert(number);
         !self.earlier.warnings.contains(&number)
+    }
+
+    /// Notes a question about a file, and returns whether no earlier deployment has got its consent.
+    pub(super) fn add_consent(&mut self, question: &str) -> bool {
+        let number = fingerprint(question);
+        self.present.consents.insert(number);
+        !self.earlier.consents.contains(&number)
     }
 
     /// False for a new stack, and for one that was stored without notes.
@@ -77,13 +86,10 @@ impl Notes {
 }
 
 /// The text that identifies a warning. It lacks the position, which other edits move.
-fn identity(project: &Project, problem: &Problem) -> String {
+fn identity(problem: &Problem) -> String {
     let Problem { position, path, message } = problem;
     let place = if path.is_empty() { position.file() } else { path };
-    // A file with variables counts as changed by its time, because a hash could reveal a password.
-    let variables = project.used_files.iter().find(|file| file.local == Path::new(position.file()));
-    let time = variables.and_then(|file| file.local.metadata().ok()?.modified().ok());
-    format!("{place} {message} {time:?}")
+    format!("{place} {message}")
 }
 
 /// The deployed services that the project lacks, or runs with another program. `None` unless it has

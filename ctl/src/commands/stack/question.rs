@@ -1,29 +1,16 @@
-//! The questions before a deployment takes a risk, or sends private files.
+//! The questions before a deployment takes a risk, or replaces files.
 
 use std::io::IsTerminal as _;
 
-use ctl_client::connection::connect::Connection;
-use ctl_client::connection::consent;
+pub(super) use ctl_client::connection::consent::confirm_deployment as confirm_risks;
 use ctl_client::error::Error;
 use ctl_client::output;
-use types::risk::RiskKinds;
 
-/// Whether a deployment asks before it sends private files.
+/// Whether a deployment asks before it sends many files, or replaces some.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Question {
     Never,
     AboutFiles,
-}
-
-/// Fails unless the user accepts these kinds of the risks that were just printed.
-pub(super) async fn confirm_risks(connection: &Connection, kinds: &RiskKinds) -> Result<(), Error> {
-    let open = RiskKinds(&kinds.0 - &connection.accepted().0);
-    if open.0.is_empty() || consent::confirm(&open).await {
-        return Ok(());
-    }
-    Err(Error::Failed(format!(
-        "nothing was deployed: remove the risk that the warnings name, or accept it with --accept {open}"
-    )))
 }
 
 /// Fails unless the user agrees to send the files that were just named.

@@ -31,7 +31,7 @@ pub(super) async fn print_changes(
         }
     }
     let mut visible = plan.clone();
-    report::changes::hide_values(&mut visible);
+    types::hidden::hide_values(&mut visible);
     for object in &visible.objects {
         let subject = format!("{} {}", object.kind, object.name);
         match (object.effect, ids.get(&object.name)) {

@@ -81,6 +81,7 @@ impl Stored {
         let builds = response.reusable_builds.into_iter().map(BuildRecord::try_from);
         stored.reusable_builds = builds.collect::<Result<_, _>>()?;
         stored.notes = response.notes.unwrap_or_default().try_into()?;
+        stored.deployed.variables.clone_from(&stored.notes.variables);
         // An earlier warning may explain the failure.
         if has_failed {
             stored.notes.warnings.clear();

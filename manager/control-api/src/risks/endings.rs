@@ -31,11 +31,12 @@ impl ControlApi {
         risks
     }
 
-    /// The files that the removal of a service would delete.
+    /// The files that the removal of a service would delete, and the paths that it would open.
     pub fn risks_of_service_removal(&self, key: &str) -> Result<Vec<Risk>, Error> {
         let state = self.state();
-        let id = key::service(&state, key)?.id;
-        Ok(self.risks_of_ending(&state, &[id].into(), Ending::Plain))
+        let service = key::service(&state, key)?;
+        let of_data = self.risks_of_ending(&state, &[service.id].into(), Ending::Plain);
+        Ok([of_data, self.accept_removal(&[service])?].concat())
     }
 
     /// The data outside of named volumes that services would lose with a node.

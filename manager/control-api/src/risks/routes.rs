@@ -1,11 +1,38 @@
 //! The risks that open what a password or a list of addresses protects.
 
+use store::State;
 use types::network::Protocol;
 use types::risk::{Risk, RiskKind};
-use types::route::Route;
+use types::route::{Exemptions, Route};
 use types::{Service, ServiceId, ServiceSpec};
 
 use super::{Write, risk};
+
+/// The protections of a route that another one lacks, in words.
+struct Loss {
+    protections: &'static str,
+    options: &'static str,
+    exemptions: &'static str,
+}
+
+impl Loss {
+    /// A protection that `now` declines by name is no loss.
+    fn between(was: &Route, now: &Route) -> Option<Self> {
+        let loses_password = was.auth.is_some() && now.auth.is_none() && !now.exemptions.auth;
+        let loses_list = was.restricts_addresses() && now.allow.is_empty() && !now.exemptions.allow;
+        let (protections, options, exemptions) = match (loses_password, loses_list) {
+            (true, true) => (
+                "its password and its list of addresses",
+                "the options auth and allow",
+                "auth=off,allow=all",
+            ),
+            (true, false) => ("its password", "the option auth", "auth=off"),
+            (false, true) => ("its list of addresses", "the option allow", "allow=all"),
+            (false, false) => return None,
+        };
+        now.redirect.is_none().then_some(Self { protections, options, exemptions })
+    }
+}
 
 /// The hosts and paths in the routes of the service `id` that a write leaves more open than they were.
 pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
@@ -14,21 +41,23 @@ pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
         let (was, owner) = write.before.serving_route(&place.host, &place.path)?;
         let (now, service) = write.after.serving_route(&place.host, &place.path)?;
         // If a route has ended, and its requests fall to another service, another risk says so.
-        if now.redirect.is_some() || !(now.has_name_of(&place) || service.id == owner.id) {
+        if !(now.has_name_of(&place) || service.id == owner.id) {
             return None;
         }
-        let loses_password = was.auth.is_some() && now.auth.is_none();
-        let loses_list = was.restricts_addresses() && now.allow.is_empty();
-        let (lost, options) = match (loses_password, loses_list) {
-            (true, true) => {
-                ("its password and its list of addresses", "the options auth and allow")
-            }
-            (true, false) => ("its password", "the option auth"),
-            (false, true) => ("its list of addresses", "the option allow"),
-            (false, false) => return None,
-        };
+        let mut later = write.after.effective_route(now);
+        // A path in maintenance admits no one, and inherits its list again afterward.
+        if later.is_in_maintenance && later.allow.is_empty() {
+            let reopened = Route { is_in_maintenance: false, ..now.clone() };
+            later.allow = write.after.effective_route(&reopened).allow;
+        }
+        // An exemption only speaks for its own route, and not for one that has ended below it.
+        if !now.has_name_of(&place) {
+            later.exemptions = Exemptions::default();
+        }
+        let Loss { protections, options, .. } =
+            Loss::between(&write.before.effective_route(was), &later)?;
         let name = place.name();
-        let problem = format!("{name} of service {} loses {lost}", service.spec.name);
+        let problem = format!("{name} of service {} loses {protections}", service.spec.name);
         let remedy =
             format!("if that is a mistake, deploy a route {name} with {options} of {}", was.name());
         Some(risk(RiskKind::Unprotected, service, &name, problem, &remedy))
@@ -36,10 +65,64 @@ pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
     versions().flat_map(|service| service.spec.routes()).filter_map(to_risk).collect()
 }
 
+/// The paths that open because a route of `old` has ended, from which they have inherited. An order
+/// to remove that route says nothing about them.
+pub(super) fn orphaned(before: &State, after: &State, old: &Service) -> Vec<Risk> {
+    let mut risks = vec![];
+    for ended in old.spec.routes() {
+        let others = || after.routes_of_host(&ended.host);
+        if others().any(|(route, _)| route.has_name_of(&ended) && route.redirect.is_none()) {
+            continue;
+        }
+        for (path, service) in others().filter(|(route, _)| route.is_below(&ended)) {
+            let [was, now] = [before, after].map(|state| state.effective_route(path));
+            let Some(loss) = Loss::between(&was, &now) else { continue };
+            let name = path.name();
+            let problem = format!(
+                "{name} of service {} loses {}, which it has inherited from {}",
+                service.spec.name,
+                loss.protections,
+                ended.name()
+            );
+            let remedy = format!("first give it {} itself, or {}", loss.options, loss.exemptions);
+            risks.push(risk(RiskKind::Unprotected, service, &name, problem, &remedy));
+        }
+    }
+    risks
+}
+
+/// The paths that a write leaves open below a protected route, in a swarm whose paths do not inherit
+/// yet. Those that were open below it before stay so.
+pub(super) fn not_inherited(write: Write<'_>, new: &Service) -> Vec<Risk> {
+    let lacking = |state: &State, path: &Route| {
+        let of_host = || state.routes_of_host(&path.host).map(|(route, _)| route);
+        let own = of_host().find(|route| route.has_name_of(path))?;
+        Loss::between(&own.inheriting(of_host()), own)
+    };
+    let mut risks = vec![];
+    for route in new.spec.routes().iter().filter(|_| !write.after.paths_inherit()) {
+        for (path, service) in write.after.routes_of_host(&route.host) {
+            let Some(loss) = lacking(write.after, path) else { continue };
+            if lacking(write.before, path).is_none() {
+                let name = path.name();
+                let problem = format!(
+                    "{name} of service {} is open, because paths only inherit protections after \
+                     `swarmctl upgrade --finish`",
+                    service.spec.name
+                );
+                let remedy = format!("give it {} of the route above it", loss.options);
+                risks.push(risk(RiskKind::Unprotected, service, &name, problem, &remedy));
+            }
+        }
+    }
+    risks
+}
+
 /// The published ports through which visitors newly get around the protection of a route.
-pub(super) fn bypassed(old: Option<&Service>, new: &Service) -> Vec<Risk> {
-    let known = old.map(|old| bypasses(&old.spec)).unwrap_or_default();
-    let added = bypasses(&new.spec).into_iter().filter(|bypass| !known.contains(bypass));
+pub(super) fn bypassed(write: Write<'_>, old: Option<&Service>, new: &Service) -> Vec<Risk> {
+    let known = old.map(|old| bypasses(write.before, &old.spec)).unwrap_or_default();
+    let present = bypasses(write.after, &new.spec);
+    let added = present.into_iter().filter(|bypass| !known.contains(bypass));
     let to_risk = |(name, port): (String, u16)| {
         let problem = format!(
             "service {} also publishes the container's port {port}, where visitors get around the \
@@ -53,7 +136,7 @@ pub(super) fn bypassed(old: Option<&Service>, new: &Service) -> Vec<Risk> {
 }
 
 /// The name and the port of each protected route whose port is published beyond the loopback.
-fn bypasses(spec: &ServiceSpec) -> Vec<(String, u16)> {
+fn bypasses(state: &State, spec: &ServiceSpec) -> Vec<(String, u16)> {
     let is_published = |route: &Route| {
         spec.endpoint.ports.iter().any(|port| {
             port.protocol == Protocol::Tcp
@@ -61,7 +144,7 @@ fn bypasses(spec: &ServiceSpec) -> Vec<(String, u16)> {
                 && port.host_ip.is_none_or(|address| !address.is_loopback())
         })
     };
-    let routes = spec.routes().into_iter();
+    let routes = spec.routes().into_iter().map(|route| state.effective_route(&route));
     let exposed = routes.filter(|route| route.is_protected() && is_published(route));
     exposed.map(|route| (route.name(), route.port)).collect()
 }

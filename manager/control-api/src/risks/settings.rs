@@ -61,6 +61,36 @@ pub(super) fn ineffective_labels(old: Option<&Service>, new: &Service) -> Vec<Ri
     unknown.chain(has_unread_schedule(old, new).then(|| to_risk(schedule::LABEL, remedy))).collect()
 }
 
+/// The settings that a write adds to the labels of the service instead of those of its containers, or
+/// the other way around.
+pub(super) fn misplaced_labels(old: Option<&Service>, new: &Service) -> Vec<Risk> {
+    // A one-off job copies the labels of another service's containers.
+    if new.spec.task.is_one_off() {
+        return vec![];
+    }
+    let known = old.map(|old| misplaced(&old.spec)).unwrap_or_default();
+    let to_risk = |(key, remedy): (&str, &str)| {
+        let problem = format!("label {key:?} of service {} has no effect there", new.spec.name);
+        risk(RiskKind::UnknownLabel, new, key, problem, remedy)
+    };
+    (&misplaced(&new.spec) - &known).into_iter().map(to_risk).collect()
+}
+
+/// The key and the remedy of each setting that is only in the wrong place.
+fn misplaced(spec: &ServiceSpec) -> BTreeSet<(&str, &'static str)> {
+    let own = &spec.labels;
+    let of_containers = &spec.task.container.labels;
+    let too_low = of_containers
+        .keys()
+        .filter(|key| labels::is_of_services(key) && !own.contains_key(*key))
+        .map(|key| (key.as_str(), "move it to deploy.labels, or set it with --label"));
+    let remedy = "move it to the labels outside of deploy, or set it with --container-label";
+    let too_high = labels::OF_CONTAINERS
+        .into_iter()
+        .filter(|key| own.contains_key(*key) && !of_containers.contains_key(*key));
+    too_low.chain(too_high.map(|key| (key, remedy))).collect()
+}
+
 /// Flags and Docker's clients set the label without turning it into a schedule.
 fn has_unread_schedule(old: Option<&Service>, new: &Service) -> bool {
     let label = schedule::expression(&new.spec.labels);

@@ -156,7 +156,7 @@ impl StackWatch {
             if std::mem::replace(&mut report.verdict, verdict) != verdict
                 || changed.contains(&position)
             {
-                services.insert(position, report.clone());
+                services.insert(position, self.api.shown_progress(report.clone()));
             }
         }
         StackProgress { services, verdict: judgment.verdict, culprit: judgment.culprit }

@@ -56,11 +56,16 @@ impl DeployStack {
         let image = spec.task.container.image.reference();
         let is_built =
             image.is_some_and(|image| self.builds.iter().any(|record| record.has_built(image)));
+        let source = match (is_built, self.pulled_images.contains(&spec.name)) {
+            (true, _) => ImageSource::Build,
+            (false, true) => ImageSource::Registry,
+            (false, false) => ImageSource::Any,
+        };
         ImageOptions {
             no_resolve: self.images == ResolveImages::Never,
             credentials: self.sealed_credentials_for(spec).map(<[u8]>::to_vec),
             store_credentials: self.store_credentials,
-            source: if is_built { ImageSource::Build } else { ImageSource::Any },
+            source,
         }
     }
 }
@@ -74,7 +79,7 @@ impl ControlApi {
         let image_of = |spec: &ServiceSpec| {
             let stored = state.service_by_name(&spec.name);
             let present = stored.map(|stored| stored.spec.task.container.image.clone());
-            (spec.task.container.image.clone(), present)
+            (spec.task.container.image.clone(), present, request.pulled_images.contains(&spec.name))
         };
         // The label holds the image as the compose files name it, before it is pinned to a digest.
         let is_unchanged = |spec: &ServiceSpec| {

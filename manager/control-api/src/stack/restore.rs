@@ -38,8 +38,9 @@ pub(super) fn plan(draft: &mut Draft<'_>, goal: RollbackGoal) -> Result<(), Erro
     let keeps_data = draft.data_return.is_none()
         && !Volumes::new(&draft.before).written_by_stack(&draft.stack).is_empty();
     let effect_on_data = if keeps_data { " Its data stays as it is." } else { "" };
-    draft.changes.target = Some(target.description + effect_on_data);
     let earlier = &target.objects;
+    let kept = kept_passwords(&draft.before, earlier);
+    draft.changes.target = Some(target.description + effect_on_data + &kept);
     let networks = earlier.networks.iter().map(|network| (Kind::Network, &network.spec.name));
     let secrets = earlier.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
     let configs = earlier.configs.iter().map(|config| (Kind::Config, &config.spec.name));
@@ -104,6 +105,18 @@ pub(super) fn no_target(draft: &Draft<'_>) -> Error {
                    services have `swarmctl service rollback`. `swarmctl volume trash` lists the \
                    saved copies of its volumes";
     Error::Precondition(problem.to_owned())
+}
+
+/// A sentence for each route whose passwords have changed since the `earlier` objects.
+fn kept_passwords(state: &store::State, earlier: &types::stack::StackObjects) -> String {
+    let changed = earlier.secrets.iter().filter(|secret| {
+        state.secret(secret.id).is_some_and(|stored| stored.newest() > secret.newest())
+    });
+    let names = Vec::from_iter(changed.map(|secret| secret.spec.name.to_lowercase()));
+    let routes = earlier.services.iter().flat_map(ServiceSpec::routes);
+    let protected =
+        routes.filter(|route| route.auth.as_ref().is_some_and(|own| names.contains(own)));
+    protected.map(|route| format!(" Route {} keeps its present passwords.", route.name())).collect()
 }
 
 /// The routes and ports of each of the `earlier` services, by its name. Warns of what stays closed.

@@ -262,7 +262,7 @@ pub(super) fn service_endpoint(
         name: service.spec.name.clone(),
         mode: service.spec.endpoint.mode,
         affinity: service.spec.endpoint.affinity,
-        routing: if is_on_ingress { routing(service) } else { Routing::default() },
+        routing: if is_on_ingress { effective_routing(state, service) } else { Routing::default() },
         candidate_share: service.candidate_share().unwrap_or_default(),
         ports: if is_on_ingress { mesh_ports.cloned().collect() } else { vec![] },
         virtual_ips,
@@ -317,6 +317,13 @@ fn removed_service_endpoint(
 }
 
 /// The settings with which proxies serve the routes of a service.
+fn effective_routing(state: &State, service: &Service) -> Routing {
+    let own = routing(service);
+    let routes = own.routes.iter().map(|route| state.effective_route(route)).collect();
+    Routing { routes, ..own }
+}
+
+/// The part of [`effective_routing`] that only depends on the service itself.
 pub(super) fn routing(service: &Service) -> Routing {
     let is_active = service.open_trial().is_some_and(|trial| trial.state != TrialState::Paused);
     Routing {

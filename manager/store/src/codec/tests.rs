@@ -55,6 +55,8 @@ fn stack() -> types::Stack {
             inode: Some(1),
             repository: None,
             warnings: [7].into(),
+            variables: [8].into(),
+            consents: [9].into(),
         },
         previous: Some(types::stack::StackObjects {
             services: vec![service().spec],

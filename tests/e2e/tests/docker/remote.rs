@@ -50,6 +50,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     check_permissions(manager, &docker);
     check_server_names(manager, &docker);
     check_local_containers(manager, &docker);
+    check_hidden_values(manager, &docker);
     check_removal_ends_streams(manager, &docker);
 
     // Only managers know the registered clients, so a worker refuses them until it is promoted.
@@ -113,6 +114,28 @@ fn check_permissions(node: &Node, docker: &Docker) {
         let events = node.ctl(&["events", "-f", "type=audit", "--since=1h", "--until=0s"])?;
         Ok(events.contains("DELETE /services/{id}"))
     });
+}
+
+/// A reader gets the names of variables from both APIs, but neither their values nor arguments.
+fn check_hidden_values(node: &Node, docker: &Docker) {
+    let create = "service create -q --name db --update-monitor 0s --stop-signal KILL";
+    node.run(&format!("{create} -e PASSWORD=hunter2 busybox:1 /bin/busybox sleep 4711"));
+    let task = node.run("service ps -q --no-trunc db").trim().to_owned();
+    let container = format!("db.1.{task}");
+    for (role, sees_values) in [("operator", true), ("reader", false)] {
+        let client = remote_cli(node, role);
+        for object in ["db", &task, &container] {
+            let shown = docker.sh(&format!("{client} inspect {object}")).unwrap();
+            for part in ["PASSWORD=hunter2", "\"4711\""] {
+                assert_eq!(shown.contains(part), sees_values, "{shown}");
+            }
+            assert!(shown.contains("PASSWORD="), "{shown}");
+        }
+        let processes = docker.sh(&format!("{client} top {container}")).unwrap();
+        assert_eq!(processes.contains("sleep 4711"), sees_values, "{processes}");
+        assert!(processes.contains("/bin/busybox"), "{processes}");
+    }
+    node.run("service rm db");
 }
 
 /// Only operators reach containers without a service.

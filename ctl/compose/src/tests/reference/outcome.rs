@@ -90,6 +90,7 @@ fn fingerprint(project: &Project, target: Target) -> String {
             let secrets = project.build_secrets(build);
             text += &format!("{:?}", (&build.context, &build.flags, &build.dockerfile, secrets));
         }
+        text += if service.pull == crate::Pull::Always { "always" } else { "" };
         if target == Target::Containers {
             let container = without_cluster_settings(project.container(service, FIRST_REPLICA));
             let start_settings = (service.pull, service.is_attached, service.dependencies());

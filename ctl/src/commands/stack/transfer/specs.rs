@@ -1,16 +1,18 @@
-//! The files whose content becomes part of a stack: its configs, variables and labels.
+//! The files whose content becomes part of a stack: its secrets, configs, variables and labels.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use compose::{FileRole, Project, UsedFile};
-use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide, with_target};
-use types::change_plan::{ObjectEffect, ObjectPlan};
+use ctl_local::outgoing::{
+    Carrier, Outgoing, PrivateFiles, Verdict, decide, decide_about_secret, with_target,
+};
+use types::change_plan::ObjectEffect;
 use types::{ChangePlan, ServiceSpec};
 
 use super::{FileVerdict, Notes};
 
-/// The field of a plan that shows a new content of a config.
+/// The field of a plan that shows a new content of a secret or a config.
 const VERSION_FIELD: &str = "Version";
 
 /// The verdicts about these files, without those that are simply sent. `deployed` and `new` are the
@@ -20,7 +22,7 @@ pub(in super::super) fn verdicts(
     deployed: &[ServiceSpec],
     new: &[ServiceSpec],
     plan: &ChangePlan,
-    notes: &Notes,
+    notes: &mut Notes,
 ) -> Vec<FileVerdict> {
     let private = PrivateFiles::of(project);
     let directory = project.directory.canonicalize().ok();
@@ -29,7 +31,7 @@ pub(in super::super) fn verdicts(
     let mut verdicts: Vec<FileVerdict> = vec![];
     for UsedFile { local, role } in &project.used_files {
         let is_deployed = match role {
-            FileRole::Config(name) => !plan.objects.iter().any(|object| adds_content(object, name)),
+            FileRole::Config(name) => !adds_content(plan, "config", name),
             FileRole::Variables(_) | FileRole::IncludedValues(_) | FileRole::Labels(_) => {
                 let sent = entries_in(role, new);
                 if sent.is_empty() {
@@ -64,6 +66,15 @@ pub(in super::super) fn verdicts(
             verdicts.push(FileVerdict { verdict, is_changed: !is_deployed });
         }
     }
+    // Secrets often lie outside of the project on purpose, so the consent also covers new contents.
+    for key in project.keys("secrets") {
+        if let Verdict::Ask(question) = decide_about_secret(project, key)
+            && adds_content(plan, "secret", &project.secret_name(key))
+            && notes.add_consent(&question)
+        {
+            verdicts.push(FileVerdict { verdict: Verdict::Ask(question), is_changed: true });
+        }
+    }
     verdicts
 }
 
@@ -81,11 +92,13 @@ fn belongs_to_project(
         || working_dir.is_some_and(|dir| is_top(dir) && file == dir.join(".env"))
 }
 
-fn adds_content(object: &ObjectPlan, config: &str) -> bool {
-    object.kind == "config"
-        && object.name.eq_ignore_ascii_case(config)
-        && (object.effect == ObjectEffect::Create
-            || object.fields.iter().any(|change| change.field == VERSION_FIELD))
+fn adds_content(plan: &ChangePlan, kind: &str, name: &str) -> bool {
+    plan.objects.iter().any(|object| {
+        object.kind == kind
+            && object.name.eq_ignore_ascii_case(name)
+            && (object.effect == ObjectEffect::Create
+                || object.fields.iter().any(|change| change.field == VERSION_FIELD))
+    })
 }
 
 /// The variables or labels of a file that these services have with the same values.

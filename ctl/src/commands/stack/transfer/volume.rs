@@ -9,7 +9,7 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
-use ctl_local::outgoing::{Carrier, Outgoing, PrivateFiles, Verdict, decide, with_target};
+use ctl_local::outgoing::{Carrier, Outgoing, Private, PrivateFiles, Verdict, decide, with_target};
 use failure::chain;
 use project_files::{Change, Comparison, FilePath, IfChanged, Source, Version};
 use types::container_spec::clean_path;
@@ -163,7 +163,9 @@ impl VolumeFiles {
         node: &Node,
     ) -> Result<bool, Error> {
         let mut received = self.omitted();
-        received.retain(|path| self.comparison.differs_at(path));
+        received.retain(|path| {
+            self.private_at(path) != Some(&Private::Repository) && self.comparison.differs_at(path)
+        });
         if received.is_empty() {
             return Ok(false);
         }
@@ -186,16 +188,27 @@ impl VolumeFiles {
         self.source.found.keys().filter(is_omitted).cloned().collect()
     }
 
+    fn private_at(&self, path: &FilePath) -> Option<&Private> {
+        self.private.get(*self.source.found.get(path)?)
+    }
+
+    fn has_variables(&self, path: &FilePath) -> bool {
+        self.private_at(path) == Some(&Private::Variables)
+    }
+
     /// The verdict about a private path.
     fn verdict(&self, path: &FilePath) -> Verdict {
+        // Without an answer of the node, nothing is sent.
+        let is_on_node = matches!(self.comparison.changes.get(path), None | Some(Change::Update));
+        let has_consent = self.has_variables(path) && is_on_node;
         let mut mounts = self.source.offer.mounts.values().flatten();
         let is_named = mounts.any(|mount| mount.ancestors().any(|dir| dir == *path));
         decide(Outgoing {
             name: &self.show(path),
             carrier: if is_named { Carrier::Mount } else { Carrier::MountedDirectory },
-            private: self.source.found.get(path).and_then(|id| self.private.get(*id)),
+            private: self.private_at(path),
             is_outside: false,
-            is_deployed: self.deployed_private.contains(path),
+            is_deployed: has_consent || self.deployed_private.contains(path),
         })
     }
 
@@ -212,11 +225,14 @@ impl VolumeFiles {
             });
             FileVerdict { verdict, is_changed }
         });
-        // A node takes no new files for a directory that containers have filled.
-        let private = self.source.found.keys().filter_map(|path| match self.verdict(path) {
-            Verdict::Warn(_) if !self.source.offers(path) => None,
-            verdict => {
-                Some(FileVerdict { verdict, is_changed: self.source.offer.attaches_from(path) })
+        let private = self.source.found.keys().filter_map(|path| {
+            let is_changed = self.source.offer.attaches_from(path);
+            match self.verdict(path) {
+                // A node takes no new files for a directory that containers have filled.
+                Verdict::Warn(_) | Verdict::Ask(_) if !self.source.offers(path) => None,
+                // The user has agreed to these variables.
+                Verdict::Warn(_) if !is_changed && self.has_variables(path) => None,
+                verdict => Some(FileVerdict { verdict, is_changed }),
             }
         });
         outside.chain(private)

@@ -122,6 +122,7 @@ impl AllowList<'_> {
             compresses: _,
             error_page,
             is_in_maintenance: _,
+            exemptions: _,
         } = route;
         // A longer path takes the traffic of a shorter one, and a host that of its wildcard. So a
         // pattern covers only unused hosts. A wildcard with `tls=dns` does not use the hosts below

@@ -1,7 +1,7 @@
 //! Tests for redirects, protections and error pages.
 
 use types::node::NodeState;
-use types::risk::RiskKind;
+use types::risk::{RiskKind, RiskKinds};
 
 use super::*;
 
@@ -100,7 +100,10 @@ async fn opening_a_protected_path_is_a_risk() {
     for (before, after, expected) in [
         ("a.test,allow=::1", "a.test", Some("a.test of service web loses its list of addresses")),
         ("a.test a.test/x,allow=::1", "a.test", Some("a.test/x of service web loses")),
-        ("a.test,allow=::1", "a.test,allow=::1 a.test/x", Some("a.test/x of service web loses")),
+        ("a.test,allow=::1", "a.test,allow=::1 a.test/x", None),
+        ("a.test,allow=::1", "a.test,allow=::1 a.test/x,allow=all", None),
+        ("a.test,allow=::1 a.test/x", "a.test,allow=::1 a.test/x,maintenance", None),
+        ("a.test,allow=::1 a.test/x", "a.test/x", Some("a.test/x of service web loses")),
         ("*.a.test b.a.test,allow=::1", "*.a.test", Some("b.a.test of service web loses")),
         ("a.test,allow=::1", "a.test,allow=::2,maintenance", None),
         ("a.test,allow=::1,maintenance", "a.test", None),
@@ -119,6 +122,74 @@ async fn opening_a_protected_path_is_a_risk() {
     let labels = routed("web", "a.test,allow=::1").labels;
     let created = api.create_service(ServiceSpec { labels, ..publishing("web", 8080) }).await;
     assert!(created.unwrap().risks[0].problem.contains("get around the protection of a.test"));
-    let below = api.create_service(routed("api", "a.test/api")).await.unwrap();
-    assert!(below.risks[0].problem.starts_with("a.test/api of service api loses"));
+    let labels = routed("api", "a.test/api").labels;
+    let below = api.create_service(ServiceSpec { labels, ..publishing("api", 8081) }).await;
+    assert!(below.unwrap().risks[0].problem.contains("get around the protection of a.test/api"));
+}
+
+/// The protection of the last route.
+fn last_protection(fixture: &Fixture) -> String {
+    let list = crate::route::route_list(&fixture.store.state());
+    list.routes.last().unwrap().route.protection().join(", ")
+}
+
+#[tokio::test]
+async fn removal_of_a_route_opens_no_path_that_inherits_from_it() {
+    let fixture = with_ingress().await;
+    let api = fixture.api.clone().accepting(RiskKinds::default());
+    let web = api.create_service(routed("web", "a.test,allow=::1")).await.unwrap().service;
+    api.create_service(routed("api", "a.test/api")).await.unwrap();
+    assert_eq!(last_protection(&fixture), "only ::1");
+    let problem = "a.test/api of service api loses its list of addresses, which it has inherited";
+    let update = UpdateService::to(web.id, web.meta.version, service_named("web"));
+    assert_refused(api.update_service(update).await, problem);
+    assert_refused(api.remove_service("web").await, problem);
+    fixture.api.remove_service("web").await.unwrap();
+    assert_eq!(last_protection(&fixture), "");
+}
+
+#[tokio::test]
+async fn rollback_keeps_what_a_path_inherits() {
+    for (earlier, present, expected) in [
+        ("a.test/x", "a.test,allow=::1 a.test/x", "a.test/x,allow=::1"),
+        (
+            "a.test,allow=::1 a.test/x,allow=all,port=81",
+            "a.test,allow=::1 a.test/x",
+            "a.test,allow=::1 a.test/x,allow=::1,port=81",
+        ),
+        (
+            "a.test a.test/x,port=81",
+            "a.test,maintenance a.test/x",
+            "a.test,maintenance a.test/x,port=81",
+        ),
+    ] {
+        let Fixture { api, .. } = with_ingress().await;
+        let first = api.create_service(routed("web", earlier)).await.unwrap().service;
+        let update = UpdateService::to(first.id, first.meta.version, routed("web", present));
+        let second = api.update_service(update).await.unwrap().service;
+        let back =
+            api.update_service(UpdateService::rollback(second.id, second.meta.version)).await;
+        let changed = back.unwrap();
+        assert_eq!(changed.service.spec.routes(), routed("web", expected).routes(), "{earlier}");
+        assert!(changed.warnings.concat().contains("keeps its protection"), "{earlier}");
+    }
+}
+
+#[tokio::test]
+async fn open_paths_of_an_upgraded_swarm_close_when_its_upgrade_is_finished() {
+    let fixture = with_ingress().await;
+    let unsettle = |cluster: &mut types::Cluster| {
+        cluster.is_settled = false;
+        Ok(())
+    };
+    fixture.api.change_cluster(unsettle).await.unwrap();
+    let api = fixture.api.clone().accepting(RiskKinds::default());
+    let spec = routed("web", "a.test,allow=::1 a.test/x");
+    assert_refused(api.create_service(spec.clone()).await, "swarmctl upgrade --finish");
+    let web = fixture.api.create_service(spec).await.unwrap().service;
+    let later = routed("web", "a.test,allow=::1,compress a.test/x");
+    api.update_service(UpdateService::to(web.id, web.meta.version, later)).await.unwrap();
+    assert_eq!(last_protection(&fixture), "");
+    api.finish_upgrade().await.unwrap();
+    assert_eq!(last_protection(&fixture), "only ::1");
 }

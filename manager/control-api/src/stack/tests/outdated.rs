@@ -72,6 +72,25 @@ async fn update_is_a_deployment_after_which_the_files_change_nothing() {
 }
 
 #[tokio::test]
+async fn image_that_is_always_pulled_needs_its_registry() {
+    let server = Registry::start(Settings::default()).await.unwrap();
+    server.push("web", "1", &image(&[]));
+    let fixture = swarm().await;
+    let tag = format!("{}/web:1", server.host());
+    let request = |pulled: &str| DeployStack {
+        spec: files(&fixture, [tag.clone(), tag.clone()]),
+        pulled_images: [pulled.to_owned()].into(),
+        ..DeployStack::default()
+    };
+    fixture.api.deploy_stack(request("shop_web")).await.unwrap();
+    server.add_fault("status=503 on=manifest");
+    fixture.api.deploy_stack(request("none")).await.unwrap();
+    let refusal = fixture.api.deploy_stack(request("shop_web")).await.unwrap_err();
+    let is_about_web = |problems: &[crate::ObjectProblem]| matches!(problems, [only] if only.name == "shop_web" && only.problem.contains("cannot look up"));
+    assert!(matches!(&refusal, Error::Objects(problems) if is_about_web(problems)), "{refusal}");
+}
+
+#[tokio::test]
 async fn stored_login_is_used_and_a_failed_lookup_updates_nothing() {
     let users = vec![("anna".to_owned(), "secret".to_owned())];
     let settings = Settings { auth: Auth::Basic, users, ..Settings::default() };

@@ -210,3 +210,14 @@ async fn files_that_bring_back_a_replaced_password_are_a_risk() {
     run(&fixture, "back").await;
     assert!(undone("new").await, "a rollback keeps the newest password");
 }
+
+#[tokio::test]
+async fn rollback_says_that_later_passwords_stay() {
+    for (kind, is_named) in [("password", true), ("same", false)] {
+        let fixture = with_ingress().await;
+        run(&fixture, &format!("v1,auth=secret:staff {kind}/v2,auth=secret:staff")).await;
+        let plan = fixture.api.roll_back_stack("shop", RollbackGoal::Earlier, NO_DRY_RUN).await;
+        let target = plan.unwrap().target.unwrap();
+        assert_eq!(target.contains("a.test keeps its present passwords"), is_named, "{target}");
+    }
+}

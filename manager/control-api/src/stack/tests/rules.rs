@@ -314,11 +314,10 @@ async fn notes_are_no_deployment_and_end_with_the_stack() {
     let fixture = swarm().await;
     let stored = || fixture.api.stack_rules("s").unwrap().notes;
     for directory in [Some(1), Some(2)] {
-        let notes =
-            FileNotes { directory, inode: None, repository: None, warnings: (0..5000).collect() };
+        let notes = FileNotes { directory, warnings: (0..5000).collect(), ..FileNotes::default() };
         accept(&fixture, DeployStack { notes, ..request(Compose, &["s_db=/d"]) }).await;
         assert_eq!(stored().directory, directory);
-        assert_eq!(stored().warnings.len(), FileNotes::WARNINGS_MAX);
+        assert_eq!(stored().warnings.len(), FileNotes::ENTRIES_MAX);
     }
     let state = fixture.store.state();
     assert_eq!(state.stack_by_name("s").unwrap().deployment.as_ref().unwrap().number, 1);

@@ -293,3 +293,22 @@ fn chromium_logs_in_and_gets_a_websocket_a_compressed_page_and_events() {
         "fetch('/', {credentials: 'omit', cache: 'no-store'}).then(reply => reply.status)";
     assert_eq!(evaluate(anonymous), 401);
 }
+
+#[test]
+fn path_of_another_service_follows_the_protection_of_its_host() {
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(MANAGER);
+    create_secret(&lab);
+    let [host, path] = ["a.test", "a.test/api"].map(|name| format!("{name},port=8080,tls=off"));
+    manager.run(&format!("{CREATE} --name web --route {host} web:1"));
+    manager.run(&format!("{CREATE} --name api --route {path} web:1"));
+    let site = Site::http("a.test");
+    wait_status(&lab, &site, "PUT /api", &[], 200);
+    manager.run(&format!("service update -q --route-add {host},auth=secret:staff web"));
+    wait_status(&lab, &site, "PUT /api", &[], 401);
+    wait_status(&lab, &site, "PUT /api", &[ALICE], 200);
+    manager.refuses("service rm web", "a.test/api of service api loses its password");
+    manager.run(&format!("service update -q --route-add {path},auth=off api"));
+    wait_status(&lab, &site, "PUT /api", &[], 200);
+    assert_eq!(status(&lab, &site, "PUT /", &[]), 401);
+}

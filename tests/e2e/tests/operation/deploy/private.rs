@@ -24,6 +24,8 @@ secrets:
   unused: {file: keys}
 ";
 
+const ACCEPT: &str = "--accept private-file";
+
 const GRANTS: &str = "--stack shop --allow image=busybox --allow managers --allow label=label";
 
 const MOUNT: &str = "services: {web: {volumes: ['.:/app:ro']}}\nsecrets: {unused: {file: other}}";
@@ -46,6 +48,7 @@ fn start(mut lab: Lab) -> (Lab, Laptop) {
         ("password", "password-4711"),
         ("keys/one", "key-4711"),
         (".env", "TOKEN=token-4711"),
+        (".git/config", "git-4711"),
         ("../motd", "motd-4711"),
         ("../shared.env", "SHARED=shared-4711"),
         ("../labels", "label=label-4711"),
@@ -63,13 +66,14 @@ fn start(mut lab: Lab) -> (Lab, Laptop) {
 /// The first words of the private texts that are in a directory of the node.
 fn stored_in(lab: &Lab, directory: &str) -> String {
     let mut grep = Command::new("grep");
-    grep.args(["-rhoaE", "(password|key|token)-4711"]).arg(lab.node(0).state_dir().join(directory));
+    grep.args(["-rhoaE", "(password|key|token|git)-4711"])
+        .arg(lab.node(0).state_dir().join(directory));
     let found = Finished::run(&mut grep, "").output.replace("-4711", "");
     let words: std::collections::BTreeSet<&str> = found.lines().collect();
     Vec::from_iter(words).join(" ")
 }
 
-/// Deploys without `--yes`, and returns the warnings.
+/// Deploys without consent, and returns the warnings.
 #[track_caller]
 pub(super) fn deploy(laptop: &Laptop) -> String {
     let deployed = laptop.finish(DEPLOY);
@@ -93,11 +97,13 @@ fn private_files_stay_on_the_laptop() {
     laptop.write("compose.override.yaml", MOUNT);
     let plan = laptop.run(&format!("{DEPLOY} --plan"));
     assert!(plan.contains("Leaving out ./keys, the file of secret unused"), "{plan}");
-    let warnings = deploy(&laptop);
-    assert!(
-        warnings.contains("./.env is in a mounted") && !warnings.contains("secret"),
-        "{warnings}"
-    );
+    laptop.refuses(&format!("{DEPLOY} --yes"), "./.env is in a mounted");
+    laptop.write(".dockerignore", ".env");
+    assert_eq!(deploy(&laptop), "");
+    assert_eq!(stored_in(&lab, ""), "");
+    laptop.write(".dockerignore", ".git");
+    laptop.refuses(DEPLOY, ACCEPT);
+    laptop.run(&format!("{DEPLOY} {ACCEPT}"));
     assert_eq!(stored_in(&lab, ""), "token");
     assert_eq!(lab.node(0).run("exec shop_web.1 busybox cat /app/password"), "password-4711");
     let before = Running::wait(lab.node(0), "shop", 1);
@@ -114,15 +120,28 @@ fn private_files_stay_on_the_laptop() {
 
     laptop.write("../context/Dockerfile", "FROM busybox:1");
     laptop.write("compose.yaml", &COMPOSE.replace("build: .", "build: ../context"));
-    let warnings = deploy(&laptop);
-    assert!(warnings.contains("/context is outside the project"), "{warnings}");
+    laptop.refuses(DEPLOY, "/context is outside the project");
+    laptop.run(&format!("{DEPLOY} {ACCEPT}"));
     laptop.write("compose.yaml", COMPOSE);
 
+    check_copy_of_the_project(&lab, &laptop);
+}
+
+fn check_copy_of_the_project(lab: &Lab, laptop: &Laptop) {
     laptop.write("Dockerfile", "FROM busybox:1\nCOPY . /site");
-    let warnings = deploy(&laptop);
-    for expected in ["reads password, the file of secret db", "reads keys,", "reads .env"] {
-        assert!(warnings.contains(expected), "{warnings}");
+    laptop.refuses(&format!("{DEPLOY} --yes"), "a build copies .env with its directory");
+    laptop.run(&format!("{DEPLOY} {ACCEPT}"));
+    let files = lab.node(0).run("exec shop_web.1 busybox ls -A /site");
+    for (name, is_copied) in [(".env", true), ("password", false), ("twin", false), ("keys", false)]
+    {
+        assert_eq!(files.lines().any(|line| line == name), is_copied, "{name}: {files}");
     }
+    assert!(laptop.run(DEPLOY).contains("nothing changed"));
+    // The consent outlasts a deployment that builds nothing.
+    laptop.write("site/index", "later\n");
+    assert_eq!(deploy(laptop), "");
+    laptop.write("Dockerfile", "FROM busybox:1\nCOPY password /");
+    assert!(deploy(laptop).contains("reads password, the file of secret db"));
 }
 
 fn check_files_from_outside(lab: &Lab, laptop: &Laptop) {
@@ -132,9 +151,9 @@ fn check_files_from_outside(lab: &Lab, laptop: &Laptop) {
     for name in ["motd", "shared.env", "included.env", &link] {
         laptop.refuses(DEPLOY, &format!("{name} is outside the project"));
     }
-    laptop.refuses("stack deploy", "accept it with --yes");
+    laptop.refuses("stack deploy --yes", ACCEPT);
     assert_eq!(lab.node(0).run("config ls -q"), "");
-    laptop.run(&format!("{DEPLOY} --yes"));
+    laptop.run(&format!("{DEPLOY} {ACCEPT}"));
     assert_eq!(deploy(laptop), "");
     for (name, text) in [
         ("../motd", "new"),
@@ -144,7 +163,7 @@ fn check_files_from_outside(lab: &Lab, laptop: &Laptop) {
     ] {
         let earlier = fs::read_to_string(laptop.dir.join(name)).unwrap();
         laptop.write(name, text);
-        laptop.refuses(DEPLOY, "accept it with --yes");
+        laptop.refuses(DEPLOY, ACCEPT);
         laptop.write(name, &earlier);
     }
 }
@@ -162,7 +181,7 @@ fn config_from_outside_needs_the_consent_of_an_operator() {
     for text in ["first", "second"] {
         laptop.write("../motd", text);
         laptop.refuses(deploy, "motd is outside the project");
-        laptop.run(&format!("{deploy} --yes"));
+        laptop.run(&format!("{deploy} {ACCEPT}"));
         laptop.run(deploy);
     }
 }

@@ -40,16 +40,14 @@ fn check_repeated_warnings(laptop: &Laptop) {
         assert!(expected.iter().all(|text| warnings.contains(text)), "{warnings}");
     };
     laptop.write("compose.override.yaml", "# Add your own settings here.\n");
-    laptop.write(".env", "KEY=ab$cd");
-    laptop.write("env", "OTHER=ab$cd");
+    laptop.write(".env", "KEY=ab");
+    laptop.write("env", "OTHER=ab");
     write(laptop, &[WIKI, DB, "old: {<<: *common}"]);
-    warns_of(&["cpu_count", "without a build", "KEY: the value loses", "OTHER: the value loses"]);
+    warns_of(&["cpu_count", "without a build"]);
     write(laptop, &[DB, WIKI]);
-    warns_of(&["keeps services"]);
+    laptop.refuses(DEPLOY, "docker_old has left the files");
+    laptop.run(&format!("{DEPLOY} --accept leftover"));
     warns_of(&[]);
-    laptop.write(".env", "KEY=ab$ef");
-    laptop.write("env", "OTHER=ab$ef");
-    warns_of(&["KEY: the value loses", "OTHER: the value loses"]);
     assert!(laptop.finish("stack config").errors.contains("cpu_count"));
 }
 
@@ -67,10 +65,11 @@ fn check_other_directories(lab: &Lab, laptop: &Laptop) {
 
     laptop.write("../copy/docker/compose.yaml", &format!("{COMMON}  {WIKI}\n  {DB}"));
     laptop.write("../copy/docker/env", "OTHER=ab");
+    laptop.write("../copy/docker/.env", "KEY=ab");
     laptop.run(&format!("{} --plan", in_directory("copy")));
     laptop.run(&in_directory("copy"));
     // A name on the command line is a decision.
-    laptop.run(&format!("{} docker", in_directory("chat")));
+    laptop.run(&format!("{} --accept leftover docker", in_directory("chat")));
 }
 
 fn check_dependencies(lab: &Lab, laptop: &Laptop) {

@@ -5,9 +5,10 @@
 //! a variable, and a CI system cannot mask a password that it no longer has.
 
 use serde_json::Value;
-use types::ChangePlan;
-use types::service::labels::BACKUP_COMMAND;
-use types::task::HIDDEN;
+
+use crate::ChangePlan;
+use crate::service::labels::BACKUP_COMMAND;
+use crate::task::HIDDEN;
 
 /// Replaces each such value by [`HIDDEN`]. Variables keep their names, and empty values stay.
 pub fn hide_values(plan: &mut ChangePlan) {
@@ -104,10 +105,9 @@ fn hide_in_text(path: &str, text: &mut String) {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use types::change_plan::{ObjectPlan, differences};
 
     use super::*;
-    use crate::changes::{Change, of_object};
+    use crate::change_plan::{ObjectPlan, differences};
 
     fn hidden_plan(kind: &str, old: &Value, new: &Value) -> ChangePlan {
         let fields = differences(old, new);
@@ -167,23 +167,17 @@ mod tests {
             let container = json!({"Env": variables, "Args": [value], "User": value});
             json!({"Labels": {"swarm.route": value}, "TaskTemplate": {"ContainerSpec": container}})
         };
-        let lines = |plan: ChangePlan| {
-            let mut lines: Vec<_> = of_object(&plan.objects[0]).iter().map(Change::text).collect();
-            lines.sort();
-            lines
+        let new_values = |plan: ChangePlan| {
+            let changes = plan.objects.into_iter().flat_map(|object| object.fields);
+            let mut values = Vec::from_iter(changes.filter_map(|change| change.new));
+            values.sort();
+            values
         };
         let old = spec(&["A=1", "B=1"], "a");
         let new = spec(&["A=2", "B=", "C=1"], "b");
-        let expected = [
-            "command: changed",
-            "deploy.labels.swarm.route: a → b",
-            "environment.A: changed",
-            "environment.B: (hidden) → ''",
-            "environment.C: (hidden)",
-            "user: a → b",
-        ];
-        assert_eq!(lines(hidden_plan("service", &old, &new)), expected);
+        let expected = ["(hidden)", "A=(hidden)", "B=", "C=(hidden)", "b", "b"];
+        assert_eq!(new_values(hidden_plan("service", &old, &new)), expected);
         let labeled = json!({"Labels": {"zone": "a"}});
-        assert_eq!(lines(hidden_plan("node", &json!({}), &labeled)), ["labels.zone: a"]);
+        assert_eq!(new_values(hidden_plan("node", &json!({}), &labeled)), ["a"]);
     }
 }

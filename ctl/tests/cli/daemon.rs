@@ -309,6 +309,10 @@ impl LeaderRequests for FakeLeader {
         None
     }
 
+    async fn check_wireguard_port(&self, _: u16) -> Result<Vec<NodeCheck>, Error> {
+        Ok(vec![])
+    }
+
     async fn check_networks(&self, _: bool) -> Result<Vec<NodeCheck>, Error> {
         Err(Error::Checks("no nodes are connected here".to_owned()))
     }

@@ -79,7 +79,7 @@ pub(crate) fn replicas(row: &Row<'_>) -> Option<Hazard> {
 }
 
 /// A service outside of the stack can write to the same files on the same node.
-fn other_service(table: &Table<'_>, row: &Row<'_>) -> Option<Hazard> {
+fn other_service<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<Hazard> {
     let is_path = types::stack::home::path_on_node(row.mount).is_some();
     let mut others = table.others(row);
     if row.is_bind() {

@@ -37,6 +37,29 @@ fn node_spec() -> NodeSpec {
     }
 }
 
+fn drain() -> types::drain::Drain {
+    types::drain::Drain {
+        phase: types::drain::DrainPhase::Failed,
+        since: types::Timestamp::from_secs(7),
+        error: "e".into(),
+        moves_volumes: true,
+        stops_anyway: true,
+        boot_id: types::reboot::BootId::new("3f2a"),
+        step_timeout: std::time::Duration::from_secs(9),
+        moves: vec![2, 1],
+        replicas: [(types::ServiceId::from_number(1), 3)].into(),
+        recovered_at: types::Timestamp::from_secs(3),
+    }
+}
+
+fn tls() -> TlsInfo {
+    TlsInfo {
+        trust_root_digest: "sha256:00".into(),
+        cert_issuer_subject: "name".into(),
+        cert_issuer_public_key: "key".into(),
+    }
+}
+
 #[test]
 fn node_roundtrips() {
     let node = Node {
@@ -87,11 +110,7 @@ fn node_roundtrips() {
                 layouts: vec![layout()],
             }],
             network: Default::default(),
-            tls: Some(TlsInfo {
-                trust_root_digest: "sha256:00".into(),
-                cert_issuer_subject: "name".into(),
-                cert_issuer_public_key: "key".into(),
-            }),
+            tls: Some(tls()),
         }),
         status: NodeStatus {
             state: NodeState::Ready,
@@ -103,18 +122,7 @@ fn node_roundtrips() {
         },
         manager_status: Some(ManagerStatus { raft_id: u64::MAX, addr: "10.0.0.1:2377".into() }),
         network_index: 5,
-        drain: Some(types::drain::Drain {
-            phase: types::drain::DrainPhase::Failed,
-            since: types::Timestamp::from_secs(7),
-            error: "e".into(),
-            moves_volumes: true,
-            stops_anyway: true,
-            boot_id: types::reboot::BootId::new("3f2a"),
-            step_timeout: std::time::Duration::from_secs(9),
-            moves: vec![2, 1],
-            replicas: [(types::ServiceId::from_number(1), 3)].into(),
-            recovered_at: types::Timestamp::from_secs(3),
-        }),
+        drain: Some(drain()),
         certificate: NodeCertificate {
             keys: vec![KeyDigest([1; 32]), KeyDigest([2; 32])],
             renew_now: true,

@@ -304,7 +304,7 @@ mod tests {
         let root = transport::identity::RootCa::generate(Timestamp::now()).unwrap();
         let token = JoinToken::generate(root.bundle()).unwrap();
         let started_at = Instant::now();
-        let joined = join(&addr, &token, Availability::Active, &|_| Ok(())).await;
+        let joined = join(&addr, &token, Availability::Active, &|_| Ok(None)).await;
         assert!(matches!(joined, Err(Error::Unreachable { .. })));
         assert!(started_at.elapsed() < 2 * UNREACHABLE_TIME_MAX);
     }

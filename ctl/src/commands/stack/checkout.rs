@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose::{Input, Project};
+use compose::Project;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_local::build::deployment::Goal;
 use ctl_local::volume::paths::{risks_of_local_copy, written_paths};
-use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages};
+use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages, UpdateDefaults};
 use types::access::ClientRole;
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind, RiskKinds};
@@ -58,22 +58,14 @@ impl FileSource<'_> {
     pub(super) async fn read(self, goal: Goal) -> Result<Draft, Error> {
         let Self { host, flags, choice, .. } = self;
         let files = flags.files(choice)?;
-        let is_named_by_directory = files.is_named_by_directory();
-        // Other files, variables or a name in the command select a second stack on purpose.
-        let Input { name, files: paths, env_files, .. } = &files.input;
-        let is_usual = name.is_none() && paths.is_empty() && env_files.is_empty();
-        let name_source = if is_named_by_directory {
-            Some(NameSource::Directory)
-        } else {
-            is_usual.then_some(NameSource::File)
-        };
+        let name_source = NameSource::of(&files);
         let (connection, stored, mut project) = load(host, files).await?;
         let rules = choice.rules(stored.rules);
         let deployed = stored.deployed.services;
         let builds = StackBuilds::new(&project, &deployed, stored.reusable_builds);
         let notes = Notes::of(&project, stored.notes).await;
-        let mistake =
-            notes.other_application(&project, &deployed).filter(|_| is_named_by_directory);
+        let is_guessed = name_source == NameSource::Directory;
+        let mistake = notes.other_application(&project, &deployed).filter(|_| is_guessed);
         output::warnings(mistake.as_slice());
 
         let mut predecessors = Predecessors::default();
@@ -82,16 +74,15 @@ impl FileSource<'_> {
             flags.rename_for_deployer(&mut project);
         } else {
             predecessors = Predecessors::find(host, &connection, &project, &deployed).await?;
-            if let Some(source) = name_source.filter(|_| deployed.is_empty()) {
-                let spec = project.stack();
-                predecessors
-                    .risks
-                    .extend(renamed::find(&connection, &spec, source, &notes.present).await?);
+            let spec = project.stack();
+            if deployed.is_empty() {
+                let earlier = renamed::find(&connection, &spec, name_source, &notes.present);
+                predecessors.risks.extend(earlier.await?);
             }
-        }
-        if host.role()? != Some(ClientRole::Deployer) && rules == Rules::Compose {
-            survey = survey::of_new_paths(&connection, &project.stack(), &deployed).await?;
-            survey.docker_nodes.extend(&predecessors.docker_nodes);
+            if rules == Rules::Compose {
+                survey = survey::of_new_paths(&connection, &spec, &deployed).await?;
+                survey.docker_nodes.extend(&predecessors.docker_nodes);
+            }
         }
         let mut checkout = Checkout {
             spec: project.stack(),
@@ -110,10 +101,7 @@ impl FileSource<'_> {
             ));
         }
         if !flags.prune {
-            let refused =
-                if choice.is_of_stack_command() { Refused::Open } else { Refused::Running };
-            let Checkout { project, deployed, notes, .. } = &mut checkout;
-            checkout.leftovers = leftovers::risks(project, deployed, refused, notes);
+            checkout.find_leftovers(choice);
         }
         // This precedes the builds, which would take the names of the other application's images.
         if goal == Goal::Deploy {
@@ -127,11 +115,8 @@ impl FileSource<'_> {
         let commit = commit::of(&project.directory).await;
         let images = builds.run(&connection, project, flags, goal, spec, notes).await?;
         *unbuilt = images.unbuilt;
-        let update_defaults = project.services.iter().map(|service| {
-            (project.service_name(&service.name), (&service.update_defaults).into())
-        });
         let request = DeployStackRequest {
-            update_defaults: update_defaults.collect(),
+            update_defaults: update_defaults(project).collect(),
             changes_rules: stored.rules.is_some_and(|present| present != rules),
             builds: images.records.iter().map(Into::into).collect(),
             commit: commit.as_ref().map(Into::into),
@@ -142,6 +127,11 @@ impl FileSource<'_> {
         };
         Ok(Draft { connection, stack, request, checkout: Some(checkout) })
     }
+}
+
+fn update_defaults(project: &Project) -> impl Iterator<Item = (String, UpdateDefaults)> {
+    let services = project.services.iter();
+    services.map(|service| (project.service_name(&service.name), (&service.update_defaults).into()))
 }
 
 /// The services with `pull_policy: always`. An image that the project builds is in no registry.
@@ -176,6 +166,11 @@ async fn load(host: &Host, mut files: Files) -> Result<(Connection, Stored, Proj
 }
 
 impl Checkout {
+    fn find_leftovers(&mut self, choice: Choice) {
+        let refused = if choice.is_of_stack_command() { Refused::Open } else { Refused::Running };
+        self.leftovers = leftovers::risks(&self.project, &self.deployed, refused, &mut self.notes);
+    }
+
     /// The deployed services that the files lack.
     pub(super) fn unlisted(&self) -> BTreeSet<&str> {
         let mut names: BTreeSet<_> = self.deployed.iter().map(|spec| spec.name.as_str()).collect();

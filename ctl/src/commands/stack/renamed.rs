@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use compose::Input;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use proto::control::ListServicesRequest;
@@ -14,14 +15,30 @@ use types::risk::{Risk, RiskKind};
 use types::stack::{FileNotes, STACK_LABEL};
 use types::{ServiceSpec, StackSpec};
 
+use super::files::Files;
 use super::notes::program;
 use super::stored::Stored;
 
-/// Where the name of a new stack comes from, unless the command itself has selected it.
+/// The origin of a stack's name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NameSource {
     Directory,
     File,
+    /// A name, files or variables in the command select a second stack on purpose.
+    Command,
+}
+
+impl NameSource {
+    pub(super) fn of(files: &Files) -> Self {
+        let Input { name, files: paths, env_files, .. } = &files.input;
+        if files.is_named_by_directory() {
+            Self::Directory
+        } else if name.is_none() && paths.is_empty() && env_files.is_empty() {
+            Self::File
+        } else {
+            Self::Command
+        }
+    }
 }
 
 /// The risk of a new stack whose files seem to run already, under another name.
@@ -31,7 +48,8 @@ pub(super) async fn find(
     source: NameSource,
     notes: &FileNotes,
 ) -> Result<Option<Risk>, Error> {
-    if new.services.iter().all(|service| volumes(&new.name, service).is_empty()) {
+    let has_data = new.services.iter().any(|service| !volumes(&new.name, service).is_empty());
+    if source == NameSource::Command || !has_data {
         return Ok(None);
     }
     let list = connection.control().list_services(ListServicesRequest::default()).await?;

@@ -80,8 +80,10 @@ impl Deployment {
 
 fn deploy_command(cluster: &Cluster) -> String {
     let dir = cluster.dir.display();
-    // The clients use both the published port and the route.
-    format!("stack deploy shop --accept unprotected --resolve-image changed -c {dir}/shop.yaml")
+    // The clients use both the published port and the route, and the operator changes services by hand.
+    format!(
+        "stack deploy shop --accept unprotected,undone --resolve-image changed -c {dir}/shop.yaml"
+    )
 }
 
 /// Whether a volume has data that must survive the run.

@@ -29,7 +29,6 @@ use types::network_check::{NetworkCheck, NetworkDifference};
 use types::node::NodeNetwork;
 use types::{Network, NetworkId, NodeId, Task, TaskId, Timestamp};
 
-use crate::connections::PortCheck;
 use crate::container_networks::ContainerMap;
 use crate::discovery::Discovery;
 use crate::encryption::Encryption;
@@ -515,14 +514,7 @@ impl NodeNetworks for Networks {
     }
 
     async fn check_connections(&self, order: HostCheckOrder) -> HostCheck {
-        let port_check = {
-            let received = self.received.lock();
-            let endpoints = received.endpoints.as_deref();
-            received.node.map(|node| PortCheck::new(node, &received.data_path, &order, endpoints))
-        };
-        let Some(port_check) = port_check else { return HostCheck::default() };
-        let wireguard = self.services.as_ref().map(|services| services.encryption.wireguard);
-        self.with_closed_ports(port_check.check(self.datapath(), wireguard).await).await
+        self.check_host(order).await
     }
 }
 

@@ -23,10 +23,10 @@ const FILTER: Position = Position { hook: TcHandle::MIN_EGRESS, priority: 0x7377
 /// The number of ports that a finding names. A range can have thousands.
 const NAMED_PORTS_MAX: usize = 10;
 
-/// Who reaches the published ports of a node.
+/// The clients that reach the published ports of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PortAccess {
-    /// Those whom the input rules of the host accept.
+    /// Those that the input rules of the host accept.
     #[default]
     AsFirewallAllows,
     /// Everyone, as with Docker.

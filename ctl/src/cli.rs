@@ -374,6 +374,7 @@ mod tests {
                     Some("Routes") => &["acme_", "route_"],
                     Some("Notifications") => &["notify_", "heartbeat_", "name_"],
                     Some("Signed images") => &["trusted_key_", "verify_"],
+                    Some("Traffic between nodes") => &["encrypt_", "wireguard_"],
                     Some("Lost nodes") => &["dispatcher_", "replace_", "disconnect_"],
                     Some("History") => &["log_", "task_history_", "snapshot_"],
                     Some("Certificates and keys") => {

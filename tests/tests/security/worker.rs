@@ -25,7 +25,7 @@ const FORGED_STATUS: &str = "owned";
 const QUEUE_LENGTH: usize = 16;
 const GET_ROOT_CERTIFICATE: &str = "/swarm.ca.v1.Ca/GetRootCertificate";
 /// RPCs that workers may call. A new one must be listed here, and needs a test of an attack on it.
-const WORKER_RPCS: [&str; 9] = [
+const WORKER_RPCS: [&str; 10] = [
     GET_ROOT_CERTIFICATE,
     "/swarm.ca.v1.Ca/IssueNodeCertificate",
     "/swarm.ca.v1.Ca/ReissueNodeCertificate",
@@ -33,6 +33,8 @@ const WORKER_RPCS: [&str; 9] = [
     "/swarm.logs.v1.LogBroker/Publish",
     // `manager/control-api/src/backup.rs` tests it.
     "/swarm.backups.v1.Backups/Report",
+    // Its request names no node, so a node can only ask about itself.
+    "/swarm.departures.v1.Departures/Depart",
     // Nodes serve these two to each other. `worker/image/transfer/src/transfer.rs` tests them.
     "/swarm.images.v1.ImageTransfer/GetImage",
     "/swarm.images.v1.ImageTransfer/GetLayer",

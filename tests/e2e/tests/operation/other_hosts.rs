@@ -231,8 +231,9 @@ fn node_works_in_a_user_namespace() {
         // A copied file belongs to the root of the container.
         ("swarmctl run -d --name app app sleep 99 >/dev/null; swarmctl cp daemon.json app:/file
           swarmctl exec app stat -c %u /file", "0"),
-        // An overlay network with a secret, and then a published port.
-        (&format!("{INIT_SWARM}
+        // An overlay network with a secret, and then a published port. Only the machine's root may be
+        // able to open /dev/net/tun.
+        (&format!("{INIT_SWARM} --no-encrypt-all
           swarmctl network create -d overlay --attachable net >/dev/null
           echo hello | swarmctl secret create s - >/dev/null
           swarmctl service create -d --name web --network net -p 81:80 --secret s app \

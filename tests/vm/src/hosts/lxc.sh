@@ -17,6 +17,7 @@ lxc.apparmor.allow_nesting = 1
 lxc.mount.auto = sys:mixed
 lxc.mount.entry = proc dev/.lxc/proc proc create=dir,optional 0 0
 lxc.mount.entry = sys dev/.lxc/sys sysfs create=dir,optional 0 0
+lxc.mount.entry = /dev/net/tun dev/net/tun none bind,create=file 0 0
 lxc.rootfs.path = dir:$root
 lxc.uts.name = container
 lxc.net.0.type = veth

@@ -22,7 +22,12 @@ fn reserved_ports_cannot_be_published() {
         let created =
             world.apply(vec![Action::Create(service(service_id, &[], vec![port]).into())]);
         let expected_message = purpose.map(|purpose| {
-            format!("port {number}/{protocol} is reserved for {purpose}: publish another port")
+            let other_way = if number == 51820 {
+                "move those with `swarmctl update --wireguard-port 51821`, or "
+            } else {
+                ""
+            };
+            format!("port {number}/{protocol} is reserved for {purpose}: {other_way}publish another port")
         });
         assert_eq!(created.err().map(|refusal| refusal.object), expected_message);
     }

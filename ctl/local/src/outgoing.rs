@@ -4,9 +4,9 @@
 //! Compose file can also name any file of the user. Each transfer therefore describes such files to
 //! [`decide`], which has all the rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use compose::{FileRole, Project};
 
@@ -56,8 +56,9 @@ impl PrivateFiles {
         }
         let mounted = project.mounted_paths().iter().map(|mounted| mounted.local.as_path());
         let builds = project.services.iter().filter_map(|service| service.build.as_ref());
-        for directory in mounted.chain(builds.map(|build| Path::new(&build.context))) {
-            with_variables.push(directory.join(".env"));
+        let contexts = builds.map(|build| Path::new(&build.context));
+        for directory in BTreeSet::from_iter(mounted.chain(contexts)) {
+            find_dotenv_files(directory, DOTENV_DEPTH_MAX, &mut with_variables);
             files.add(&directory.join(".git"), Private::Repository);
         }
         files.add(&project.directory.join(".git"), Private::Repository);
@@ -98,6 +99,28 @@ impl PrivateFiles {
     #[must_use]
     pub fn at(&self, path: &Path) -> Option<&Private> {
         path.metadata().ok().and_then(|metadata| self.get((metadata.dev(), metadata.ino())))
+    }
+}
+
+/// The number of levels of a directory in which files like `.env` are searched. The parts of a
+/// project are near its top, and each deployment repeats the search.
+const DOTENV_DEPTH_MAX: usize = 4;
+
+/// Adds files like `.env` and `.env.local`, but neither their templates nor those of libraries. The
+/// transfer reports a directory that cannot be read.
+fn find_dotenv_files(directory: &Path, depth: usize, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let file_name = entry.file_name();
+        let name = file_name.to_string_lossy();
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            if depth > 1 && !matches!(&*name, ".git" | "node_modules" | "vendor") {
+                find_dotenv_files(&entry.path(), depth - 1, found);
+            }
+        } else if (name == ".env" || name.starts_with(".env."))
+            && ![".example", ".sample", ".dist", ".template"].iter().any(|end| name.ends_with(end))
+        {
+            found.push(entry.path());
+        }
     }
 }
 
@@ -340,6 +363,21 @@ mod tests {
             let verdict = decide_about_context(&at(context), &at("repo/deploy"));
             assert_eq!(verdict != Verdict::Send, asks, "{context}");
         }
+    }
+
+    #[test]
+    fn files_like_dotenv_are_found_in_all_parts_of_a_project() {
+        let dir = tempfile::tempdir().unwrap();
+        let private = [".env", ".env.local", "apps/api/.env"];
+        for name in private.iter().chain(&[".env.example", ".envrc", "node_modules/a/.env"]) {
+            let path = dir.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        let mut found = vec![];
+        find_dotenv_files(dir.path(), DOTENV_DEPTH_MAX, &mut found);
+        found.sort();
+        assert_eq!(found, private.map(|name| dir.path().join(name)));
     }
 
     #[test]

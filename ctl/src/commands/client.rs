@@ -82,9 +82,9 @@ impl From<RoleFlag> for ClientRole {
 Generates a key and a client certificate, and writes both to a context file. Import the file on the
 other host with `swarmctl context import`.
 
-A reader sees everything but secrets and tokens, including variables, logs and the content of
-configs. An operator is root on every node. A deployer deploys, builds and reads only its stacks,
-without privileges and on workers.")]
+A reader sees labels, logs and the content of configs, but no secrets, tokens, or values of
+variables and arguments. An operator is root on every node. A deployer deploys, builds and reads
+only its stacks, without privileges and on workers.")]
 pub(crate) struct Create {
     /// Client name
     name: String,

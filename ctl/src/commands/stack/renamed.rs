@@ -100,5 +100,8 @@ fn programs<'s>(stack: &str, services: &'s [ServiceSpec]) -> BTreeSet<[&'s str; 
     let names = services
         .iter()
         .map(|service| [&service.name, program(&service.task.container.image).unwrap_or_default()]);
-    names.map(|pair| pair.map(|name| name.strip_prefix(stack).unwrap_or(name))).collect()
+    let own_part = |name: &'s str| {
+        name.strip_prefix(stack).and_then(|rest| rest.strip_prefix(['_', '-'])).unwrap_or(name)
+    };
+    names.map(|pair| pair.map(own_part)).collect()
 }

@@ -1,5 +1,7 @@
 //! The risks that open what a password or a list of addresses protects.
 
+use std::path::Path;
+
 use store::State;
 use types::network::Protocol;
 use types::risk::{Risk, RiskKind};
@@ -118,7 +120,7 @@ pub(super) fn not_inherited(write: Write<'_>, new: &Service) -> Vec<Risk> {
     risks
 }
 
-/// The published ports through which visitors newly get around the protection of a route.
+/// The published ports and other routes through which visitors newly get around the protection of a route.
 pub(super) fn bypassed(write: Write<'_>, old: Option<&Service>, new: &Service) -> Vec<Risk> {
     let known = old.map(|old| bypasses(write.before, &old.spec)).unwrap_or_default();
     let present = bypasses(write.after, &new.spec);
@@ -132,7 +134,37 @@ pub(super) fn bypassed(write: Write<'_>, old: Option<&Service>, new: &Service) -
         let remedy = "remove the published port, which a route does not need";
         risk(RiskKind::Unprotected, new, &name, problem, remedy)
     };
-    added.map(to_risk).collect()
+    let earlier = old.map(|old| open_aliases(write.before, &old.spec)).unwrap_or_default();
+    let aliases = open_aliases(write.after, &new.spec).into_iter();
+    let of_aliases = aliases.filter(|pair| !earlier.contains(pair)).map(|[name, alias]| {
+        let problem = format!("visitors of {alias} get around the protection of {name}");
+        let remedy = format!("redirect {alias}, protect it too, or give it auth=off");
+        risk(RiskKind::Unprotected, new, &name, problem, &remedy)
+    });
+    added.map(to_risk).chain(of_aliases).collect()
+}
+
+/// The names of each protected route and of an open one to the same pages, whose host only differs by
+/// `www.`. Under other hosts, programs often serve other sites.
+fn open_aliases(state: &State, spec: &ServiceSpec) -> Vec<[String; 2]> {
+    let routes = Vec::from_iter(spec.routes().iter().map(|route| state.effective_route(route)));
+    let mut pairs = vec![];
+    for route in routes.iter().filter(|route| route.is_protected()) {
+        let is_alias = |other: &&Route| {
+            other.host != route.host
+                && other.host.trim_start_matches("www.") == route.host.trim_start_matches("www.")
+                && Path::new(&route.path).starts_with(&other.path)
+        };
+        // The longest path of a host gets the request.
+        let alias = routes.iter().filter(is_alias).max_by_key(|other| other.path.len());
+        let open = alias.filter(|other| {
+            other.port == route.port
+                && other.redirect.is_none()
+                && !(other.is_protected() || other.exemptions.auth || other.exemptions.allow)
+        });
+        pairs.extend(open.map(|other| [route.name(), other.name()]));
+    }
+    pairs
 }
 
 /// The name and the port of each protected route whose port is published beyond the loopback.

@@ -267,6 +267,10 @@ pub fn with_target(name: &str, real: &Path) -> String {
 /// a subdirectory of its sources, so a context may contain the project, or share its Git work tree.
 pub(crate) fn decide_about_context(context: &Path, project: &Path) -> Verdict {
     let real = context.canonicalize().unwrap_or_else(|_| context.to_owned());
+    // Builds with an inline Dockerfile often name an empty directory, which has nothing to send.
+    if real.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+        return Verdict::Send;
+    }
     let directory = project.canonicalize().unwrap_or_else(|_| project.to_owned());
     decide(Outgoing {
         name: &format!("build context {}", real.display()),
@@ -348,7 +352,7 @@ mod tests {
     fn only_contexts_that_are_unrelated_to_the_project_need_consent() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
-        for name in ["repo/.git", "repo/deploy/web", "repo/api", "other"] {
+        for name in ["repo/.git", "repo/deploy/web", "repo/api", "other/src", "empty"] {
             std::fs::create_dir_all(at(name)).unwrap();
         }
         std::os::unix::fs::symlink(at("other"), at("repo/deploy/link")).unwrap();
@@ -357,6 +361,7 @@ mod tests {
             ("repo/api", false),
             ("repo", false),
             (".", false),
+            ("empty", false),
             ("other", true),
             ("repo/deploy/link", true),
         ] {

@@ -309,11 +309,12 @@ impl PathCheck<'_> {
 
     /// Whether the service reads the path to watch its machine, so that any node has the right copy.
     fn is_monitoring(&self) -> bool {
-        let is_of_kernel = |path: &str| matches!(path, "/" | "/proc" | "/sys");
+        let is_of_kernel =
+            |path: &Path| path == "/" || path.ends_with("proc") || path.ends_with("sys");
         let mut sources = self.service.spec.task.container.mounts.iter().filter_map(path_on_node);
         self.used.access == Access::Read
             && (Path::new(&self.used.path).starts_with("/var/log")
-                || sources.any(|source| is_of_kernel(&source)))
+                || sources.any(|source| is_of_kernel(Path::new(&source))))
     }
 
     /// Those of the nodes among which the user has left a choice.

@@ -42,7 +42,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
-    let api = request.cluster().await?;
+    let api = request.cluster().await?.for_docker_spec();
     let spec = apply_body(&mut request, types::ServiceSpec::default()).await?;
     let requested = image_options(&api, &request, &spec)?;
     // The manager pins an image that the client could not pin, even without a request for that. If
@@ -64,7 +64,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
-    let api = request.cluster().await?;
+    let api = request.cluster().await?.for_docker_spec();
     let version = request.query.object_version("service")?;
     let stored = api.get_service(request.key())?.service;
     // Docker answers invalid values of `rollback` and `registryAuthFrom` with status 500.

@@ -17,6 +17,23 @@ pub use mode::{HostMode, IpcMode, ModeError, NetworkMode, PidMode};
 /// Label with the name of the Compose project that a container, a network or a volume belongs to.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 
+/// Label with the key that the service of a container has in its Compose file.
+pub const SERVICE_LABEL: &str = "com.docker.compose.service";
+
+/// Label with the directory of a container's Compose project, on the machine of the client.
+pub const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
+
+/// The name that Docker Compose gives to the project in a directory.
+#[must_use]
+pub fn project_of_directory(directory: &std::path::Path) -> String {
+    let mut name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    name.retain(|character| character.is_ascii_alphanumeric() || "-_".contains(character));
+    match name.trim_start_matches(['-', '_']) {
+        "" => "default".to_owned(),
+        name => name.to_owned(),
+    }
+}
+
 /// Label with the hash that `swarmctl compose` calculates of a container's spec and secrets. The
 /// containers of Docker Compose lack it.
 pub const OWN_HASH_LABEL: &str = "swarm.compose.hash";

@@ -40,6 +40,8 @@ pub struct ControlApi {
     pub(crate) commit: Option<types::deployment::Commit>,
     /// The risks that the request may add.
     pub(crate) accepted: RiskKinds,
+    /// Whether the client may have dropped the addresses of published ports, as Docker's does.
+    pub(crate) may_lack_port_addresses: bool,
     pub(crate) events: EventLog,
     pub(crate) store: Store,
     pub(crate) proposer: Arc<dyn Propose>,
@@ -86,6 +88,7 @@ impl ControlApi {
             author: None,
             commit: None,
             accepted: RiskKinds::default(),
+            may_lack_port_addresses: false,
             events: EventLog::default(),
             store,
             proposer,
@@ -125,6 +128,12 @@ impl ControlApi {
     #[must_use]
     pub fn accepting(self, accepted: RiskKinds) -> Self {
         Self { accepted, ..self }
+    }
+
+    /// The API for a spec from Docker's clients.
+    #[must_use]
+    pub fn for_docker_spec(self) -> Self {
+        Self { may_lack_port_addresses: true, ..self }
     }
 
     #[must_use]

@@ -79,6 +79,9 @@ impl ControlApi {
             }
             let Some(new) = new else { continue };
             found.extend(routes::bypassed(write, old, new));
+            if self.may_lack_port_addresses {
+                found.extend(routes::database_ports(old, new));
+            }
             found.extend(settings::ineffective_labels(old, new));
             found.extend(settings::misplaced_labels(old, new));
             let Some(old) = old else { continue };

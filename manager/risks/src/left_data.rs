@@ -13,6 +13,8 @@ use std::fmt;
 use types::container_spec::plain_path;
 use types::risk::RiskKind::LeftData;
 use types::risk::{Risk, RiskKind};
+use types::similar::is_typo;
+use types::stack::STACK_LABEL;
 use types::stack::volumes::FROM_IMAGE_LABEL;
 use types::volume::can_name;
 use types::volume_layout::Layout;
@@ -20,7 +22,7 @@ use types::volume_view::VolumeState;
 use types::{Node, Service, ServiceId};
 use volumes::Shift;
 
-use crate::row::{Past, Row};
+use crate::row::{Past, Row, has_data};
 use crate::{Ending, Table, Tables, abbreviated, admits, task_count};
 
 /// The data that a risk names.
@@ -98,6 +100,7 @@ pub(crate) fn of(tables: &Tables<'_, '_>, services: &BTreeSet<ServiceId>) -> Vec
             risks.extend(past::other_layouts(tables, row));
             risks.extend(copies::other_node(tables, row));
             risks.extend(past::in_trash(after, row));
+            risks.extend(of_mistyped_stack(before, row));
         }
         // The slots of a service also select their copies again after a scale to 0.
         if is_added || before.service(row.service.id).is_some_and(|old| task_count(old) == 0) {
@@ -105,6 +108,37 @@ pub(crate) fn of(tables: &Tables<'_, '_>, services: &BTreeSet<ServiceId>) -> Vec
         }
     }
     risks
+}
+
+/// The first data of a stack is a new volume, which a stack with almost the same name already has.
+fn of_mistyped_stack(before: &Table<'_>, row: &Row<'_>) -> Option<Risk> {
+    let stack = row.service.spec.labels.get(STACK_LABEL)?;
+    let source = row.source_in(1);
+    let service_end = row.name().strip_prefix(stack)?;
+    let volume_end = source.strip_prefix(stack)?;
+    let is_first_data = row.is_local_volume()
+        && row.past().is_empty()
+        && !before.state.services_of_stack(stack).any(|service| has_data(service));
+    let mut services = before.state.services().take_while(|_| is_first_data);
+    let meant = services.find_map(|service| {
+        let other = service.spec.name.strip_suffix(service_end)?;
+        let is_namesake = |old: &Row<'_>| {
+            old.target == row.target && old.source_in(1) == format!("{other}{volume_end}")
+        };
+        let is_meant = is_typo(stack, other)
+            && before.may_name(service)
+            && before.rows(service).iter().any(|old| is_namesake(old));
+        is_meant.then_some(other)
+    })?;
+    let problem = format!(
+        "service {} starts with an empty {row}, although stack {meant} has the same service with data",
+        row.name()
+    );
+    Some(row.risk(
+        LeftData,
+        problem,
+        &format!("if {stack} is a typing error, deploy {meant} instead"),
+    ))
 }
 
 fn of_update<'s>(tables: &Tables<'_, 's>, row: &Row<'s>, new: &'s Service) -> Option<Risk> {

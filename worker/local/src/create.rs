@@ -67,6 +67,8 @@ impl LocalContainers {
         let (image, config) = lookup.await?;
         let verified = self.shared.executor.verify_local(&spec.task.container, image).await;
         verified.map_err(|error| Error::Invalid(error.to_string()))?;
+        // The settings of a service are compared without those that its image adds.
+        let project_volumes = self.project_volumes(&spec).await?;
         let inherited = self.mounts_of(&spec.volumes_from).map_err(as_invalid_setting)?;
         complete_spec(id, &mut spec, &config, inherited);
         self.resolve_sharing(&mut spec).map_err(as_invalid_setting)?;
@@ -88,6 +90,9 @@ impl LocalContainers {
             self.index().names.remove(&name);
             return Err(error);
         }
+        let store = self.shared.executor.volumes().clone();
+        let record = move || project_volumes.iter().try_for_each(|volume| volume.record(&store));
+        warnings.extend(blocking(record).await.err().map(|error| failure::chain(&error)));
         Ok(Created { id: container_id(id), name, warnings })
     }
 

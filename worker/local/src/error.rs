@@ -45,6 +45,12 @@ pub enum Error {
          the service to 0, mount it read-only, or accept that with --label swarm.accept=second-writer"
     )]
     SecondServer { service: String, data: String },
+    #[error(
+        "volume {volume} starts empty, although project {project} seems to have run the same files: to \
+         continue with its data, write \"name: {project}\" in the Compose file, or accept that with the \
+         label swarm.accept=left-data"
+    )]
+    Renamed { volume: String, project: String },
     /// Another request removes the container.
     #[error("removal of container {0} is already in progress")]
     Removing(String),

@@ -29,6 +29,7 @@ mod network;
 mod owned_volumes;
 mod query;
 mod remove;
+mod renamed;
 mod restart;
 mod run;
 mod sharing;

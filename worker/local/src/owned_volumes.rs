@@ -48,8 +48,7 @@ impl LocalContainers {
         container: &LocalContainer,
     ) -> Result<(), Error> {
         let own = &container.spec.task.container;
-        let accepted = own.labels.get(ACCEPT).and_then(|kinds| kinds.parse::<RiskKinds>().ok());
-        if accepted.is_some_and(|kinds| kinds.0.contains(&RiskKind::SecondWriter)) {
+        if accepts(own, RiskKind::SecondWriter) {
             return Ok(());
         }
         for task in self.shared.executor.tasks_with_data().iter().filter(|task| !task.is_local()) {
@@ -114,6 +113,12 @@ impl LocalContainers {
             || volume.ownership().allows_many_writers(&volume.labels);
         (!is_shared).then_some(volume)
     }
+}
+
+/// Whether the label of a container accepts a kind of risk.
+pub(crate) fn accepts(container: &ContainerSpec, kind: RiskKind) -> bool {
+    let accepted = container.labels.get(ACCEPT).and_then(|kinds| kinds.parse::<RiskKinds>().ok());
+    accepted.is_some_and(|kinds| kinds.0.contains(&kind))
 }
 
 /// To add options to the command of an image such as `postgres`, users repeat its name.

@@ -27,7 +27,7 @@ use rustix::fs::CWD;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
-use types::local::PROJECT_LABEL;
+use types::local::{DIRECTORY_LABEL, PROJECT_LABEL, SERVICE_LABEL};
 use types::volume::is_valid_volume_name;
 use types::volume_trash::Disposal;
 use types::{Labels, Timestamp};
@@ -35,9 +35,7 @@ use types::{Labels, Timestamp};
 use crate::shadow::space::Usage;
 use crate::{Error, IfNotEmpty, VolumeStore};
 
-const SERVICE_LABEL: &str = "com.docker.compose.service";
 const NUMBER_LABEL: &str = "com.docker.compose.container-number";
-const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 /// The usual size of a range in `/etc/subuid`.
 const REMAPPED_IDS: u32 = 65536;

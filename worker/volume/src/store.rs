@@ -483,14 +483,25 @@ impl VolumeStore {
         removed: &[String],
         added: Labels,
     ) -> Result<VolumeSummary, Error> {
+        self.update(name, |volume| {
+            volume.labels.retain(|label, _| !removed.contains(label));
+            volume.labels.extend(added);
+        })
+    }
+
+    /// Sets [`Volume::project_directory`]. Blocks.
+    pub fn set_project_directory(&self, name: &str, directory: u32) -> Result<(), Error> {
+        self.update(name, |volume| volume.project_directory = Some(directory)).map(drop)
+    }
+
+    fn update(&self, name: &str, change: impl FnOnce(&mut Volume)) -> Result<VolumeSummary, Error> {
         let _writing = self.shared.begin_write();
         let mut volume = self.shared.lock().find(name)?.clone();
         // A task's anonymous volume has no file for labels. For it, the check always fails.
         if volume.task.is_some() {
             self.shared.lock().check_unused(&volume)?;
         }
-        volume.labels.retain(|label, _| !removed.contains(label));
-        volume.labels.extend(added);
+        change(&mut volume);
         self.shared.directory.save(&volume)?;
         let mut state = self.shared.lock();
         state.volumes.insert(name.to_owned(), volume.clone());

@@ -55,6 +55,9 @@ pub struct Volume {
     /// Whether the stack that has created it has since declared it as external.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_external: bool,
+    /// Identifies the directory of its Compose project, also after that was renamed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project_directory: Option<u32>,
     /// Tasks for which the plugin has mounted it.
     #[serde(default)]
     pub(crate) mounted_for: BTreeSet<TaskId>,
@@ -91,6 +94,7 @@ impl Volume {
             is_shared: false,
             imported_at: None,
             is_external: false,
+            project_directory: None,
             mounted_for: BTreeSet::new(),
             task: None,
             fence: None,

@@ -26,9 +26,40 @@ pub fn proposal<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Str
     similar(name, known).map_or_else(String::new, |closest| format!(" (did you mean {closest}?)"))
 }
 
+/// Whether one name is probably a slip for the other. Names that are meant to differ by one character
+/// do so in a number or a short word, as `pr-12` and `pr-13`, or `site-a` and `site-b`.
+#[must_use]
+pub fn is_typo(name: &str, other: &str) -> bool {
+    const WORD_BYTES_MIN: usize = 4;
+    let [one, two] = [name, other].map(str::to_lowercase);
+    let mut words = one.split(['-', '_']).zip(two.split(['-', '_']));
+    let differing = words.find(|(left, right)| left != right);
+    name != other
+        && one.matches(char::is_numeric).eq(two.matches(char::is_numeric))
+        && differing.is_none_or(|(left, right)| left.len().max(right.len()) >= WORD_BYTES_MIN)
+        && strsim::osa_distance(&one, &two) <= 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbered_and_lettered_names_are_no_typos() {
+        for typo in ["shpo", "shp", "shopp", "Shop", "ahop", "shop-"] {
+            assert!(is_typo(typo, "shop"), "{typo}");
+        }
+        assert!(is_typo("my_shop", "my-shop") && is_typo("myshop", "my-shop"));
+        for (name, other) in [
+            ("shop", "shop"),
+            ("shop2", "shop"),
+            ("pr-12", "pr-13"),
+            ("site-a", "site-b"),
+            ("api", "app"),
+        ] {
+            assert!(!is_typo(name, other), "{name}");
+        }
+    }
 
     #[test]
     fn only_similar_names_are_proposed() {

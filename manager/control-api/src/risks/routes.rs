@@ -1,11 +1,13 @@
-//! The risks that open what a password or a list of addresses protects.
+//! The risks that open what a password, a list of addresses or the address of a port protects.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use store::State;
 use types::network::Protocol;
 use types::risk::{Risk, RiskKind};
 use types::route::{Exemptions, Route};
+use types::stack::STACK_LABEL;
 use types::{Service, ServiceId, ServiceSpec};
 
 use super::{Write, risk};
@@ -138,33 +140,56 @@ pub(super) fn bypassed(write: Write<'_>, old: Option<&Service>, new: &Service) -
     let aliases = open_aliases(write.after, &new.spec).into_iter();
     let of_aliases = aliases.filter(|pair| !earlier.contains(pair)).map(|[name, alias]| {
         let problem = format!("visitors of {alias} get around the protection of {name}");
-        let remedy = format!("redirect {alias}, protect it too, or give it auth=off");
+        let remedy = format!("unless it has other pages, redirect {alias} or protect it too");
         risk(RiskKind::Unprotected, new, &name, problem, &remedy)
     });
     added.map(to_risk).chain(of_aliases).collect()
 }
 
-/// The names of each protected route and of an open one to the same pages, whose host only differs by
-/// `www.`. Under other hosts, programs often serve other sites.
+/// The names of each protected route, and of an open one that leads to the same pages under another host.
 fn open_aliases(state: &State, spec: &ServiceSpec) -> Vec<[String; 2]> {
     let routes = Vec::from_iter(spec.routes().iter().map(|route| state.effective_route(route)));
     let mut pairs = vec![];
     for route in routes.iter().filter(|route| route.is_protected()) {
-        let is_alias = |other: &&Route| {
+        let covers = |other: &&Route| Path::new(&route.path).starts_with(&other.path);
+        let open = routes.iter().filter(covers).filter(|other| {
+            // The longest path of a host gets the request.
+            let mut of_host = routes.iter().filter(|next| next.host == other.host).filter(covers);
             other.host != route.host
-                && other.host.trim_start_matches("www.") == route.host.trim_start_matches("www.")
-                && Path::new(&route.path).starts_with(&other.path)
-        };
-        // The longest path of a host gets the request.
-        let alias = routes.iter().filter(is_alias).max_by_key(|other| other.path.len());
-        let open = alias.filter(|other| {
-            other.port == route.port
+                && other.port == route.port
                 && other.redirect.is_none()
                 && !(other.is_protected() || other.exemptions.auth || other.exemptions.allow)
+                && of_host.all(|next| next.path.len() <= other.path.len())
         });
         pairs.extend(open.map(|other| [route.name(), other.name()]));
     }
     pairs
+}
+
+/// The ports of databases that a stack newly publishes through Docker's API. `docker stack deploy`
+/// sends `127.0.0.1:5432:5432` as `5432:5432`, so the user may have meant the loopback address.
+pub(super) fn database_ports(old: Option<&Service>, new: &Service) -> Vec<Risk> {
+    /// MySQL, PostgreSQL, Redis, Elasticsearch, Memcached and MongoDB.
+    const DATABASES: [u16; 6] = [3306, 5432, 6379, 9200, 11211, 27017];
+    let open = |service: &Service| {
+        let ports = service.spec.endpoint.ports.iter();
+        let named = ports.filter(|port| port.published_port != 0 && port.host_ip.is_none());
+        BTreeSet::from_iter(
+            named.map(|port| port.target_port).filter(|port| DATABASES.contains(port)),
+        )
+    };
+    let to_risk = |port: u16| {
+        let problem = format!(
+            "service {} publishes the database port {port} on all addresses, because Docker's client \
+             drops an address such as 127.0.0.1",
+            new.spec.name
+        );
+        let remedy =
+            "remove the port, which other services do not need, or use `swarmctl stack deploy`";
+        risk(RiskKind::Unprotected, new, &port.to_string(), problem, remedy)
+    };
+    let added = &open(new) - &old.map(open).unwrap_or_default();
+    added.into_iter().filter(|_| new.spec.labels.contains_key(STACK_LABEL)).map(to_risk).collect()
 }
 
 /// The name and the port of each protected route whose port is published beyond the loopback.

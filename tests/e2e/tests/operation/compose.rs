@@ -140,3 +140,27 @@ fn applications_run_without_a_swarm() {
 
     changes::check_changes_and_daily_commands(node, directory);
 }
+
+#[test]
+fn project_in_a_renamed_directory_does_not_start_empty() {
+    let Some(lab) = harness::swarm(1, 0) else { return };
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let node = lab.node(0);
+    let [shop, copy, store] = ["shop", "copy", "store"].map(|name| lab.dir().join(name));
+    let file = "services:
+  db: {image: 'busybox:1', command: /bin/busybox touch /data/rows, volumes: ['data:/data']}
+volumes: {data: }
+";
+    let compose = |directory, line| harness::Finished::run(&mut command(node, directory, line), "");
+    for directory in [&shop, &copy] {
+        std::fs::create_dir(directory).unwrap();
+        std::fs::write(directory.join("compose.yaml"), file).unwrap();
+        assert_eq!([compose(directory, "up").code, compose(directory, "down").code], [0, 0]);
+    }
+    std::fs::rename(&shop, &store).unwrap();
+    let refused = compose(&store, "up");
+    assert!(refused.code != 0 && refused.errors.contains("name: shop"), "{}", refused.text());
+    assert_eq!(compose(&store, "-p second up").code, 0);
+    std::fs::write(store.join("compose.yaml"), format!("name: shop\n{file}")).unwrap();
+    assert_eq!(compose(&store, "up").code, 0);
+}

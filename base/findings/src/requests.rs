@@ -117,8 +117,9 @@ fn suspect(
     views: &[ServiceView],
     now: Timestamp,
 ) -> Option<String> {
-    use RequestFailure::{MissingPasswords, NoTask, Overloaded, Unreachable};
-    if matches!(failing.failure, MissingPasswords | NoTask | Overloaded | Unreachable) {
+    use RequestFailure::{ExpectsTls, MissingPasswords, NoTask, Overloaded, Unreachable};
+    if matches!(failing.failure, ExpectsTls | MissingPasswords | NoTask | Overloaded | Unreachable)
+    {
         return None;
     }
     let stack = service.spec.labels.get(STACK_LABEL);
@@ -160,6 +161,13 @@ fn of_route(service: &Service, failing: &FailingRoute) -> Option<Finding> {
                 route.port
             ),
             format!("{logs}, and check the port of the route"),
+        ),
+        RequestFailure::ExpectsTls => (
+            format!(
+                "the proxy answers 502, because the program expects TLS on port {}",
+                route.port
+            ),
+            "add protocol=https to the route".to_owned(),
         ),
         RequestFailure::Unreachable => (
             "the proxy answers 502, because it cannot reach the tasks".to_owned(),

@@ -40,8 +40,7 @@ pub struct Route {
     /// The port in the container.
     pub port: u16,
     pub tls: Tls,
-    /// Whether the proxy reaches tasks with HTTP/2 without TLS (h2c) instead of HTTP/1.1.
-    pub is_h2c: bool,
+    pub protocol: TaskProtocol,
     /// Whether the proxy strips the prefix `path` from requests before tasks receive them.
     pub strips: bool,
     /// Time limit until the headers of a response. As in `timeout=0`, zero means unlimited.
@@ -58,6 +57,16 @@ pub struct Route {
     /// Whether all visitors get 503, except those that `allow` names.
     pub is_in_maintenance: bool,
     pub exemptions: Exemptions,
+}
+
+/// The protocol with which the proxy reaches the tasks of a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskProtocol {
+    Http,
+    /// HTTP/2 without TLS.
+    H2c,
+    /// HTTP/1.1 with TLS. The task may show any certificate, because its address identifies it.
+    Https,
 }
 
 /// The source of a route's certificate.
@@ -136,7 +145,7 @@ impl Route {
             path,
             port: PORT_DEFAULT,
             tls: Tls::Auto,
-            is_h2c: false,
+            protocol: TaskProtocol::Http,
             strips: false,
             timeout: TIMEOUT_DEFAULT,
             redirect: None,
@@ -158,11 +167,11 @@ impl Route {
             Tls::Dns => Tls::Auto,
             other => other.clone(),
         };
-        let Self { port, is_h2c, strips, timeout, .. } = *self;
+        let Self { port, protocol, strips, timeout, .. } = *self;
         Self {
             port,
             tls,
-            is_h2c,
+            protocol,
             strips,
             timeout,
             ..Self::new(self.host.clone(), self.path.clone())
@@ -201,7 +210,7 @@ impl Route {
     /// Whether both have the same target: they reach a task on the same port and protocol.
     #[must_use]
     pub fn has_target_of(&self, other: &Self) -> bool {
-        self.port == other.port && self.is_h2c == other.is_h2c
+        self.port == other.port && self.protocol == other.protocol
     }
 
     /// The same route with the port and protocol of `other`, unless one of them is a redirect.
@@ -210,7 +219,7 @@ impl Route {
         if self.redirect.is_some() || other.redirect.is_some() {
             return self;
         }
-        Self { port: other.port, is_h2c: other.is_h2c, ..self }
+        Self { port: other.port, protocol: other.protocol, ..self }
     }
 
     /// Whether its host can be in public DNS: it is not a wildcard, a single label, a name below
@@ -261,8 +270,10 @@ impl fmt::Display for Route {
         if self.tls != Tls::Auto {
             write!(f, ",tls={}", self.tls)?;
         }
-        if self.is_h2c {
-            f.write_str(",protocol=h2c")?;
+        match self.protocol {
+            TaskProtocol::Http => {}
+            TaskProtocol::H2c => f.write_str(",protocol=h2c")?,
+            TaskProtocol::Https => f.write_str(",protocol=https")?,
         }
         if self.strips {
             f.write_str(",strip=true")?;

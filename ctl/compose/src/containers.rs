@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
 use types::dependency::DependencyCondition;
-use types::local::{IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PROJECT_LABEL, PidMode};
+use types::local::{
+    DIRECTORY_LABEL, IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PROJECT_LABEL, PidMode,
+    SERVICE_LABEL,
+};
 use types::network::NetworkDriver;
 use types::secret::{FileTarget, SECRETS_DIR};
 use types::{Labels, NetworkSpec, SecretBytes};
@@ -14,15 +17,14 @@ use crate::objects::{Network, Object, Volume};
 use crate::project::Project;
 use crate::service::Service;
 
-/// Labels of Docker Compose, by which other programs recognize the containers of a project.
-pub const SERVICE_LABEL: &str = "com.docker.compose.service";
+// Labels of Docker Compose, by which other programs recognize the containers of a project.
+
 /// The number of a container among those of its service, from 1.
 pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
 /// `True` for containers of `compose run`.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 /// The paths of the files, separated by commas.
 pub const FILES_LABEL: &str = "com.docker.compose.project.config_files";
-const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
 /// The order in which Docker Compose starts and stops a project without its files.
 const DEPENDENCIES_LABEL: &str = "com.docker.compose.depends_on";
 /// The keys of networks and volumes in the files.

@@ -57,9 +57,7 @@ mod used_files;
 mod user_path;
 
 pub use build::Build;
-pub use containers::{
-    Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL, SERVICE_LABEL,
-};
+pub use containers::{Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL};
 pub use develop::{Reaction, WatchRule};
 pub use dotenv::literal_variables;
 pub use hooks::{Hook, Hooks, InitContainer};
@@ -69,7 +67,7 @@ pub use problem::{Errors, Origin, Position, Problem};
 pub use project::Project;
 pub use service::{Pull, Service};
 pub use source::{Deployed, Input, Source, Target};
-pub use types::local::PROJECT_LABEL;
+pub use types::local::{PROJECT_LABEL, SERVICE_LABEL};
 pub use used_files::{FileRole, UsedFile};
 pub use user_path::MountedPath;
 

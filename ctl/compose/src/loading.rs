@@ -1,8 +1,8 @@
 //! Reads the top level of the files, and checks the references between their objects.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
+use types::local::project_of_directory;
 use types::route::Route;
 use types::stack::Rules;
 
@@ -37,7 +37,7 @@ pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
     let paths = files::locate(&mut context)?;
     let documents = files::parse_selected(&context, &paths)?;
     let name = explicit_name(&context, &documents);
-    Some(name.unwrap_or_else(|| name_from_directory(&documents.directory)))
+    Some(name.unwrap_or_else(|| project_of_directory(&documents.directory)))
 }
 
 /// Whether nothing but its directory gives the project a name.
@@ -58,16 +58,16 @@ fn read(context: &mut Context) -> Option<Project> {
     let documents = files::parse_selected(context, &paths)?;
     let directory = documents.directory.clone();
     let name =
-        explicit_name(context, &documents).unwrap_or_else(|| name_from_directory(&directory));
+        explicit_name(context, &documents).unwrap_or_else(|| project_of_directory(&directory));
     if !is_valid_name(&name) {
         let message = "use letters, digits, \"-\" and \"_\", with a letter or digit at the start";
         context.file_error(&format!("project name {name:?}"), message);
     }
     context.set_project_name(&name);
     context.directory = normalize(&directory);
-    // A file that includes one of these would form a cycle.
-    let mut include_trail = paths.clone();
-    let tree = documents.merge(context, &context.variables, &mut include_trail)?;
+    // A file that includes one of these paths would form a cycle.
+    let tree = documents.merge(context, &context.variables, &mut paths.clone())?;
+    let tree = crate::sidecars::without_container_names(context, tree);
     let mut root = Item { node: &tree, path: String::new(), context }.fields()?;
     check_version(&mut root);
     // The name was read above. This marks the key as known.
@@ -210,15 +210,6 @@ fn is_name_char(character: char) -> bool {
 }
 
 /// The name of a directory without the characters that names cannot have.
-fn name_from_directory(directory: &Path) -> String {
-    let lowercase = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let valid: String = lowercase.chars().filter(|character| is_name_char(*character)).collect();
-    match valid.trim_start_matches(['-', '_']) {
-        "" => "default".to_owned(),
-        name => name.to_owned(),
-    }
-}
-
 /// Reports references to objects that the files do not define.
 fn check_references(context: &Context, project: &Project) {
     let report = |service: &Service, section: &str, kind: &str, name: &str| {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use store::{Action, Object, State};
 use types::feature_level::{self, FEATURE_LEVEL, PREVIOUS_LEVEL};
 use types::node::NodeState;
+use types::route::TaskProtocol;
 use types::{Cluster, Node, NodeRole};
 
 use crate::{ControlApi, Error};
@@ -15,7 +16,11 @@ fn is_new(object: &Object) -> bool {
     if let Object::Service(service) = object {
         let routes = service.spec.routes();
         return service.is_turned_off
-            || routes.iter().any(|route| route.exemptions.auth || route.exemptions.allow);
+            || routes.iter().any(|route| {
+                route.exemptions.auth
+                    || route.exemptions.allow
+                    || route.protocol == TaskProtocol::Https
+            });
     }
     let Object::Cluster(cluster) = object else { return false };
     cluster.feature_level > PREVIOUS_LEVEL

@@ -2154,6 +2154,7 @@ pub mod request_failure {
         Abandoned = 7,
         MissingPasswords = 9,
         UntrustedRelay = 10,
+        ExpectsTls = 11,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -2172,6 +2173,7 @@ pub mod request_failure {
                 Self::Abandoned => "KIND_ABANDONED",
                 Self::MissingPasswords => "KIND_MISSING_PASSWORDS",
                 Self::UntrustedRelay => "KIND_UNTRUSTED_RELAY",
+                Self::ExpectsTls => "KIND_EXPECTS_TLS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2187,6 +2189,7 @@ pub mod request_failure {
                 "KIND_ABANDONED" => Some(Self::Abandoned),
                 "KIND_MISSING_PASSWORDS" => Some(Self::MissingPasswords),
                 "KIND_UNTRUSTED_RELAY" => Some(Self::UntrustedRelay),
+                "KIND_EXPECTS_TLS" => Some(Self::ExpectsTls),
                 _ => None,
             }
         }

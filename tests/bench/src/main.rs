@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Programs};
 
+mod address;
 mod attach;
 mod backups;
 mod balancer;
@@ -90,6 +91,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "stacks", peer: None, run: stacks::config_and_deploy },
     Measurement { name: "edit", peer: None, run: edit::measure },
     Measurement { name: "saving", peer: None, run: saving::measure },
+    Measurement { name: "address", peer: None, run: address::measure },
     Measurement { name: "members", peer: None, run: members::measure },
     Measurement { name: "exec", peer: None, run: exec::measure_exec },
     Measurement { name: "volumes", peer: None, run: volumes::moves },

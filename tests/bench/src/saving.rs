@@ -139,7 +139,7 @@ fn measure_large(shop: &mut Shop, results: &mut Results) -> Result<()> {
         percents.push(100.0 * (used_bytes(&shop.data())? - before) as f64 / LARGE_BYTES as f64);
     }
     results.add("saving.large.next", "s", seconds);
-    results.add_ratio("saving.large.next", "saving.large.cp");
+    results.add_ratio("saving.large.cp", "saving.large.next");
     results.add("saving.large.space", "%", percents);
     Ok(())
 }

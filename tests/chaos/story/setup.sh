@@ -257,6 +257,12 @@ move_album() {
 }
 move_album_off() { [ "$(node_of_album)" != "$1" ] || move_album "$(other_than "$1")"; }
 
+# What the team does with the floating address. Its deployment sets the variable `address`, to which visitors then go.
+deploy_address() { (cd ~/floating-address && swarmctl deploy "$@"); }
+node_of_address() { local node; for node in machine-{1,2,3}; do ssh -n $node busybox ip address | grep ' 10.0.0.100/' > /dev/null && echo $node; done | tail -1 || true; }
+task_of_address() { swarmctl service ps -q --filter desired-state=running --filter "node=$1" address_keepalived; }
+has_data() { [ "$(node_of db)" = "$1" ] || [ "$(node_of web)" = "$1" ] || [ "$(node_of_album)" = "$1" ]; }
+
 # What the test looks at after each step. Jobs come and go, except that a repetition runs no migration.
 tasks() { swarmctl service ls -q | xargs swarmctl service ps --format '{{.ID}} {{.Name}}' "$@" | sed 's/ *\\_//; s/\..*//'; }
 all_tasks() { tasks | grep -v forum_report; }

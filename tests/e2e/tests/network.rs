@@ -7,6 +7,7 @@ mod connect;
 mod data_path;
 mod draining;
 mod encryption;
+mod habits;
 mod kept_addresses;
 mod load_balancer;
 mod local;

@@ -361,7 +361,7 @@ impl Lab {
         self.load_example("2")
     }
 
-    fn load_archive(&self, archive: &Path) -> Result<()> {
+    pub fn load_archive(&self, archive: &Path) -> Result<()> {
         for node in &self.nodes {
             node.ctl(&["image", "load", &archive.to_string_lossy()])?;
         }

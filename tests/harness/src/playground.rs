@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-pub use self::guestbook::postgres_archive;
-pub(crate) use self::guestbook::{create_once, layer_of};
+pub use self::guestbook::{debian_archive, postgres_archive};
 pub use self::packages::check_packages;
 use crate::applications::report_failed_download;
 use crate::authority::Authority;
@@ -43,7 +42,11 @@ macro_rules! example_files {
 }
 
 /// The example applications. They are part of the program, which also runs without the repository.
-const EXAMPLES: [(&str, &str); 16] = example_files!(
+const EXAMPLES: [(&str, &str); 20] = example_files!(
+    "floating-address/compose.yaml",
+    "floating-address/Dockerfile",
+    "floating-address/move-address",
+    "floating-address/start",
     "guestbook/compose.yaml",
     "guestbook/app/Dockerfile",
     "guestbook/app/alembic.ini",
@@ -207,6 +210,12 @@ impl Playground {
             let name = format!("library/{}", postgres_cluster::BASE_IMAGE);
             self.registry.add(&name, &postgres_cluster::base_archive()?)?;
             postgres_cluster::copy_to(&self.file("postgres-cluster"))?;
+            return Ok(fs::remove_file(path)?);
+        }
+        if request.trim() == "floating-address" {
+            let packages = ["ca-certificates", "curl", "iproute2", "keepalived"];
+            self.registry
+                .add("library/debian:12-slim", &debian_archive("debian:12-slim", &packages)?)?;
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "guestbook" {

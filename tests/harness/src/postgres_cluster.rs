@@ -7,14 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use serde_json::json;
 
 pub use self::connection::Connection;
 pub use self::writer::{Write, Writer};
-use crate::applications::{self, SERVER_UID};
-use crate::image::write_image;
-use crate::layer::LayerFiles;
-use crate::playground::{create_once, layer_of};
+use crate::playground::debian_archive;
 use crate::{Node, words};
 
 /// The image with which the example's Dockerfile begins.
@@ -56,31 +52,9 @@ pub fn copy_to(dir: &Path) -> Result<()> {
     FILES.iter().try_for_each(|(name, content)| Ok(fs::write(dir.join(name), content)?))
 }
 
-/// The archive of [`BASE_IMAGE`]. Tests cannot download in a build, so it already has the packages
-/// of this host's Debian, and its `apt-get` only fails if the Dockerfile asks for others.
+/// The archive of [`BASE_IMAGE`], with the packages of the Dockerfile.
 pub fn base_archive() -> Result<PathBuf> {
-    let dir = create_once("postgres-cluster", |debian, dir| {
-        let apt_get = format!(
-            "#!/bin/sh\ncase $* in update | *' --no-install-recommends {}') ;; *) exit 100 ;; esac\n",
-            PACKAGES.join(" ")
-        );
-        let users = format!(
-            "root:x:0:0::/root:/bin/sh\npostgres:x:{SERVER_UID}:{SERVER_UID}::/var/lib/postgresql:/bin/sh\n"
-        );
-        let mut files = LayerFiles::default();
-        files.add_dir("usr/local/bin", 0o755, 0)?;
-        files.add_file("usr/bin/apt-get", 0o755, apt_get.as_bytes())?;
-        files.add_file("etc/passwd", 0o644, users.as_bytes())?;
-        let groups = format!("root:x:0:\npostgres:x:{SERVER_UID}:\n");
-        files.add_file("etc/group", 0o644, groups.as_bytes())?;
-        let layers = [
-            &applications::base(&debian.base()?)?,
-            &layer_of(debian, &PACKAGES)?,
-            &files.finish()?,
-        ];
-        write_image(BASE_IMAGE, &json!({ "Cmd": ["sh"] }), &layers, &dir.join("debian.tar"))
-    })?;
-    Ok(dir.join("debian.tar"))
+    debian_archive(BASE_IMAGE, &PACKAGES)
 }
 
 /// The hostname of the node on which PostgreSQL accepts writes, according to this manager.

@@ -8,7 +8,7 @@
 //! all other responses.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::{Fault, Service, log};
@@ -199,8 +199,8 @@ fn send(mut client: &TcpStream, response: &Response, keep_alive: bool) -> std::i
 }
 
 /// Checks the health of the service in this container.
-pub(crate) fn check_health(port: u16) -> std::io::Result<()> {
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+pub(crate) fn check_health(server: SocketAddr) -> std::io::Result<()> {
+    let mut stream = TcpStream::connect(server)?;
     stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     stream.write_all(b"GET /health HTTP/1.1\r\nConnection: close\r\n\r\n")?;
     let mut status = String::new();

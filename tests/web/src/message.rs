@@ -2,7 +2,7 @@
 //! address of the client. Send errors are ignored, because they only concern that client.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -16,8 +16,7 @@ const BACKLOG: i32 = 16;
 /// Starts the servers in their own threads.
 pub(crate) fn serve(service: &Arc<Service>, port: u16) {
     let any_addr = (Ipv6Addr::UNSPECIFIED, port);
-    // The fallback to IPv4 is for kernels without IPv6.
-    match UdpSocket::bind(any_addr).or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))) {
+    match service.bind(port, UdpSocket::bind) {
         Ok(socket) => {
             let service = Arc::clone(service);
             std::thread::spawn(move || serve_udp(&socket, &service));

@@ -111,6 +111,7 @@ impl From<local::Error> for Error {
             Cause::Conflict { .. }
             | Cause::OwnedVolume { .. }
             | Cause::SecondServer { .. }
+            | Cause::Renamed { .. }
             | Cause::Removing(_) => ErrorKind::Conflict,
             Cause::Start { exit_code, .. } => ErrorKind::NotStarted { exit_code },
             Cause::Stopping => ErrorKind::Unavailable,

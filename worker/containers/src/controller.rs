@@ -230,7 +230,9 @@ impl Controller for ContainerController {
                 // As in Docker, only services replace unhealthy containers.
                 Some(probe) if self.inner.local.is_some() => match probe.watch(target).await {},
                 Some(probe) => probe.until_unhealthy(target, watched_for).await,
-                None => match ports.watch(container.pid(), target.problem).await {},
+                None => {
+                    match ports.watch(self.inner.sockets(&ports, &container), target.problem).await {}
+                }
             }
         };
         let exit = tokio::select! {
@@ -385,7 +387,7 @@ impl Inner {
     async fn until_ready(self: &Arc<Self>, container: &Container) -> Result<(), String> {
         let Readiness { probe, ports } = self.readiness().await;
         let target = self.check_target(container);
-        let sockets = &mut Sockets::of(container.pid());
+        let sockets = &mut self.sockets(&ports, container);
         let Some(probe) = probe else {
             ports.wait_for_routes(sockets, target.problem).await?;
             ports.wait_until_ready(sockets, target.problem).await;
@@ -404,6 +406,11 @@ impl Inner {
         // It must also listen on the ports of its routes, which may have changed meanwhile.
         let ports = Ports::new(&self.task(), &self.shared.networks.endpoints(), &[]);
         ports.wait_for_routes(sockets, target.problem).await
+    }
+
+    fn sockets(&self, ports: &Ports, container: &Container) -> Sockets {
+        let owner = self.shared.sidecars.find(&self.task()).map_or(self.id, |(sidecar, _)| sidecar);
+        ports.sockets(container.pid(), self.shared.networks.sandbox(owner))
     }
 
     fn check_target<'a>(&'a self, container: &'a Container) -> CheckTarget<'a> {

@@ -157,7 +157,7 @@ fn runtime_spec(
         rlimits: ulimits.iter().map(rlimit).collect::<Result<_, _>>()?,
         resources: resources(&task.spec.resources),
         oom_score_adj: *oom_score_adj,
-        sysctls: sysctls_with_defaults(sysctls, &network)?,
+        sysctls: sysctls_with_defaults(sysctls, capability_add, &network)?,
         network,
         shm_size_bytes: NonZero::new(*shm_size_bytes).map_or(SHM_SIZE_BYTES, NonZero::get),
         init: *init,
@@ -345,11 +345,17 @@ fn seccomp_filter(options: &SeccompOptions) -> Result<Seccomp, Error> {
 /// The requested sysctls, on top of the defaults for a container with its own network namespace.
 fn sysctls_with_defaults(
     requested: &BTreeMap<Text<Sysctl>, String>,
+    capabilities: &BTreeSet<Text<Capability>>,
     network: &Namespace,
 ) -> Result<BTreeMap<String, String>, Error> {
     let has_own_network = *network != Namespace::Host;
     let mut sysctls =
         if has_own_network { network_services::default_sysctls() } else { BTreeMap::new() };
+    // A namespace inherits the value of its machine. That is 1 with Docker, and routers such as
+    // Tailscale's insist on it.
+    if has_own_network && network_services::has_net_admin(capabilities) {
+        sysctls.insert("net.ipv4.ip_forward".to_owned(), "1".to_owned());
+    }
     for (name, value) in requested {
         let field = format!("Sysctls[{name:?}]");
         let sysctl = check_field(&field, name.value())?;

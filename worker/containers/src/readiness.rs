@@ -5,10 +5,12 @@
 //! Without this wait, clients would reach tasks whose program has not opened its sockets yet.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use background::blocking;
+use network::Sandbox;
 use tokio::time::Instant;
 use types::Task;
 use types::endpoint_table::EndpointTable;
@@ -95,6 +97,16 @@ impl Ports {
         }
         let has_address = task.attachments.iter().any(|network| !network.addresses.is_empty());
         Self { awaited, are_published, has_address, routed, listen_timeout: task.listen_timeout }
+    }
+
+    /// The sockets that count, in the process `pid` with this sandbox. Visitors reach a program at
+    /// each IPv4 address of the sandbox, but not at others, such as that of a VPN.
+    pub(crate) fn sockets(&self, pid: i32, sandbox: Option<Sandbox>) -> Sockets {
+        let reachable = sandbox.filter(|_| self.are_published).map(|sandbox| {
+            let addresses = sandbox.interfaces.iter().flat_map(|interface| &interface.addresses);
+            addresses.map(|address| address.addr()).filter(IpAddr::is_ipv4).collect()
+        });
+        Sockets { reachable, ..Sockets::of(pid) }
     }
 
     /// Waits until a container with routes listens. A task that a deployment starts has a listen
@@ -190,8 +202,7 @@ impl Ports {
     }
 
     /// Sets `problem` as long as a running container listens on none of its published ports.
-    pub(crate) async fn watch(&self, pid: i32, problem: &Problem) -> ! {
-        let mut sockets = Sockets::of(pid);
+    pub(crate) async fn watch(&self, mut sockets: Sockets, problem: &Problem) -> ! {
         loop {
             tokio::time::sleep(WATCH_INTERVAL).await;
             if !self.listens_on_no_published_port(&mut sockets).await {
@@ -243,15 +254,18 @@ fn not_listening_message(closed: &BTreeSet<(Protocol, u16)>) -> String {
 pub(crate) struct Sockets {
     /// `/proc/PID`
     process: PathBuf,
+    /// The addresses that count besides the wildcard; `None` for all but the loopback.
+    reachable: Option<BTreeSet<IpAddr>>,
     /// The result of [`socket_counts`] when `open` was last read, and the time of that read.
     last_read: Option<(String, Instant)>,
     open: BTreeSet<(Protocol, u16)>,
 }
 
 impl Sockets {
-    pub(crate) fn of(pid: i32) -> Self {
+    fn of(pid: i32) -> Self {
         Self {
             process: Path::new("/proc").join(pid.to_string()),
+            reachable: None,
             last_read: None,
             open: BTreeSet::new(),
         }
@@ -266,7 +280,8 @@ impl Sockets {
         };
         if !self.last_read.as_ref().is_some_and(is_current) {
             let process = self.process.clone();
-            self.open = blocking(move || read_open_ports(&process)).await;
+            let reachable = self.reachable.clone();
+            self.open = blocking(move || read_open_ports(&process, reachable.as_ref())).await;
             self.last_read = Some((counts, Instant::now()));
         }
         &self.open
@@ -296,11 +311,18 @@ fn parse_exposed(exposed: &str) -> Option<(Protocol, u16)> {
 }
 
 /// Ports on which programs listen for other machines, in the network namespace of `process`.
-fn read_open_ports(process: &Path) -> BTreeSet<(Protocol, u16)> {
-    let addresses = |protocol| network::listening(process, protocol).into_iter();
+fn read_open_ports(
+    process: &Path,
+    reachable: Option<&BTreeSet<IpAddr>>,
+) -> BTreeSet<(Protocol, u16)> {
+    let counts = |ip: IpAddr| {
+        ip.is_unspecified() || reachable.map_or(!ip.is_loopback(), |own| own.contains(&ip))
+    };
     let of_protocol = |protocol| {
-        let reachable = addresses(protocol).filter(|address| !address.ip().is_loopback());
-        reachable.map(move |address| (protocol, address.port()))
+        let addresses = network::listening(process, protocol).into_iter();
+        addresses
+            .filter(|address| counts(address.ip()))
+            .map(move |address| (protocol, address.port()))
     };
     PROTOCOLS.into_iter().flat_map(of_protocol).collect()
 }

@@ -16,7 +16,7 @@ use crate::interface_options::NAME_PLACEHOLDER;
 use crate::message::{self, LinkState};
 use crate::namespace;
 use crate::observe;
-use crate::return_path::ReplyRoute;
+use crate::return_path::{self, ReplyRoute};
 use crate::sandbox::{Interface, Sandbox};
 use crate::socket::{Request, Socket};
 use crate::state::LinkName;
@@ -52,6 +52,10 @@ pub(crate) fn set_up(
             };
             indices.push(link.index);
             requests.extend(requests_for(interface, link.index, *mtu, reply_route));
+            if let Some(source) = interface.ipv4().filter(|_| interface.is_ingress) {
+                let task = return_path::addresses_of(sandbox).all;
+                requests.extend(message::show_arrivals(link.index, source, &task));
+            }
         }
         requests.retain(|request| kernel_has_ipv6 || !request.is_ipv6());
         // The bandwidth is limited before any interface is up, so that no packet evades the limit.
@@ -122,6 +126,8 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
         // The kernel uses the larger of the values of the interface and of `all`.
         set(&format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), OFF)?;
         set("/proc/sys/net/ipv4/conf/all/rp_filter", OFF)?;
+        // A reply can leave through another interface, whose gateway only answers ARP from its subnet.
+        set("/proc/sys/net/ipv4/conf/all/arp_announce", ON)?;
     }
     // Unlike above, a missing parameter is an error, because the user has requested it.
     for (pattern, value) in &interface.sysctls {

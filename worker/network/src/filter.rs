@@ -254,12 +254,16 @@ fn to_nft_affinity(affinity: Affinity) -> nft::Affinity {
     }
 }
 
-pub(crate) fn frontends(port: &PublishedPort) -> Vec<Frontend> {
-    let protocol = match port.protocol {
+pub(crate) fn protocol(protocol: Protocol) -> nft::Protocol {
+    match protocol {
         Protocol::Tcp => nft::Protocol::Tcp,
         Protocol::Udp => nft::Protocol::Udp,
         Protocol::Sctp => nft::Protocol::Sctp,
-    };
+    }
+}
+
+pub(crate) fn frontends(port: &PublishedPort) -> Vec<Frontend> {
+    let protocol = protocol(port.protocol);
     let number = port.published_port;
     match port.host_ip {
         Some(address) => vec![Frontend { address, port: Some(Port { protocol, number }) }],

@@ -31,7 +31,7 @@ pub(crate) mod classifier;
 mod return_path;
 mod reverse_path;
 
-pub(crate) use return_path::route_replies;
+pub(crate) use return_path::{route_replies, show_arrivals};
 pub(crate) use reverse_path::{add_reverse_path, add_reverse_path_rule, delete_reverse_path_rule};
 
 /// Each connection of containers gets one of these source ports, which spreads them over queues and

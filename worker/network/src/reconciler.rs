@@ -216,6 +216,7 @@ impl Reconciler {
                 respond(reply, result);
             }
             self.flush(flushing);
+            self.links.watch_paths();
             let is_pass_due = self.inputs.is_some() && self.schedule.is_pass_due();
             if !verifying.is_empty() || is_pass_due {
                 self.verify(verifying); // Runs a pass, even if no caller waits for its result.
@@ -247,7 +248,7 @@ impl Reconciler {
         // Without inputs, there is nothing to compare with the kernel state.
         let pass_at = self.inputs.as_ref().map(|_| self.schedule.pass_at());
         let balancing_at = self.filter.balancing.update_at();
-        let due = pass_at.into_iter().chain(balancing_at).min();
+        let due = pass_at.into_iter().chain(balancing_at).chain(self.links.watch_at()).min();
         let remaining = due.map(|due| due.saturating_duration_since(Instant::now()));
         let timeout = remaining.and_then(|duration| Timespec::try_from(duration).ok());
         let mut polled = vec![

@@ -176,11 +176,15 @@ impl Sandbox {
         addresses.map(IpNet::addr).collect()
     }
 
-    /// Addresses on the interface with the default route.
+    /// The interface with the default route.
+    pub(crate) fn outer_interface(&self) -> Option<&Interface> {
+        self.interfaces.iter().find(|interface| !interface.gateways.is_empty())
+    }
+
+    /// The addresses of [`Self::outer_interface`].
     pub fn outer_addresses(&self) -> Vec<IpAddr> {
-        let has_gateway = |interface: &&Interface| !interface.gateways.is_empty();
-        let outer = self.interfaces.iter().find(has_gateway);
-        outer.into_iter().flat_map(|interface| &interface.addresses).map(IpNet::addr).collect()
+        let outer = self.outer_interface().into_iter();
+        outer.flat_map(|interface| &interface.addresses).map(IpNet::addr).collect()
     }
 
     /// The address at which the container reaches its node, preferably IPv4: that of a bridge that

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{Route, Tls, host_and_path, is_domain};
+use super::{Route, TaskProtocol, Tls, host_and_path, is_domain};
 use crate::duration;
 
 /// Maximum size of the config that `error-page` names.
@@ -47,8 +47,14 @@ impl Route {
                 self.port = port.ok_or("port must be a number from 1 to 65535")?;
             }
             "tls" => self.tls = parse_tls(value)?,
-            "protocol" if matches!(value, "http" | "h2c") => self.is_h2c = value == "h2c",
-            "protocol" => return Err("protocol must be http or h2c".to_owned()),
+            "protocol" => {
+                self.protocol = match value {
+                    "http" => TaskProtocol::Http,
+                    "h2c" => TaskProtocol::H2c,
+                    "https" => TaskProtocol::Https,
+                    _ => return Err("protocol must be http, https or h2c".to_owned()),
+                };
+            }
             "strip" => self.strips = parse_switch(key, value)?,
             "timeout" => self.timeout = parse_timeout(value)?,
             "redirect" => self.redirect = Some(parse_redirect(value)?),

@@ -129,6 +129,8 @@ pub enum RequestFailure {
     Status(u16),
     /// The tasks have refused or closed the connection, or have not spoken HTTP.
     NoResponse,
+    /// The tasks only speak TLS on the port of the route.
+    ExpectsTls,
     /// The tasks have not accepted the connection, or their nodes are lost.
     Unreachable,
     NoTask,

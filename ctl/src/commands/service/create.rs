@@ -73,7 +73,7 @@ pub(crate) struct Create {
     #[arg(short, long, value_name = "PORT", value_parser = ports)]
     publish: Vec<Vec<PublishedPort>>,
     /// Serve HTTP and HTTPS under HOST[/PATH], such as shop.example.com,port=8080; further options:
-    /// tls=auto|dns|off|secret:NAME, protocol=http|h2c, strip=true, timeout=60s, redirect=HOST,
+    /// tls=auto|dns|off|secret:NAME, protocol=http|https|h2c, strip=true, timeout=60s, redirect=HOST,
     /// auth=secret:NAME, allow=CIDR+CIDR, compress, error-page=config:NAME, maintenance. A path
     /// inherits protections unless it has auth=off, allow=all or maintenance=false
     #[arg(long, value_name = "ROUTE")]

@@ -19,8 +19,8 @@ pub(super) fn kind_of_write(number: u64) -> &'static str {
 }
 
 pub(super) fn errors(requests: &[Request], price: &Price) -> Option<String> {
-    let failed: Vec<&Request> =
-        requests.iter().filter(|request| request.outcome != Outcome::Done).collect();
+    let failed = requests.iter().filter(|request| request.outcome != Outcome::Done);
+    let failed = Vec::from_iter(failed.skip(price.cuts.into()));
     let first = failed.first()?;
     let length = failed.last()?.span.end.saturating_sub(first.span.start);
     (price.errors.is_zero() || length > price.errors).then(|| {

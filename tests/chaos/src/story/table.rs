@@ -38,6 +38,8 @@ pub(super) struct Price {
     pub(super) spares: Vec<String>,
     /// The longest time from the first to the last error of a visitor.
     pub(super) errors: Duration,
+    /// Whether one further request may fail, because its connection ends with the machine.
+    pub(super) cuts: bool,
     /// The kinds of writes that may be lost, back to the last backup.
     pub(super) loses: Vec<String>,
     /// Parts of the warnings that commands may print.
@@ -98,6 +100,7 @@ impl Price {
             "restarts" => self.restarts.extend(words),
             "spares" => self.spares.extend(words),
             "errors" => self.errors = Duration::from_secs(value.trim_end_matches(" s").parse()?),
+            "cuts" => self.cuts = true,
             "loses" => self.loses.extend(words),
             "warns" => self.warns.push(value.to_owned()),
             "says" => self.says.push(value.to_owned()),

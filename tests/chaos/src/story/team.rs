@@ -148,6 +148,11 @@ impl<'a> Team<'a> {
         let before = self.running_tasks()?;
         for (verb, command) in &step.lines {
             self.take_line(*verb, command)?;
+            if command.contains("address=") {
+                let first = self.laptop.lab().node(0).address();
+                let floating = self.look("echo $address")?.trim().parse();
+                *self.visitors.forum.address.lock() = floating.unwrap_or(first);
+            }
         }
         let works = self.wait(SETTLE_TIME, Self::check_site).context("the site does not work");
         let after = self.running_tasks()?;

@@ -35,7 +35,7 @@ pub(super) struct Visits {
 #[derive(Clone)]
 pub(super) struct Forum {
     site: Site,
-    address: IpAddr,
+    pub(super) address: Arc<Mutex<IpAddr>>,
     /// The second application, which has visitors from the moment at which `has_album` is set.
     album: Site,
     pub(super) has_album: Arc<AtomicBool>,
@@ -53,7 +53,8 @@ impl Forum {
         let length = format!("Content-Length: {}", body.len());
         let headers = if header.is_empty() { &[&*length][..] } else { &[&*length, header] };
         let site = if call.contains(ALBUM_PATH) { &self.album } else { &self.site };
-        site.send(self.address, call, headers, body.as_bytes(), RESPONSE_TIMEOUT)
+        let address = *self.address.lock();
+        site.send(address, call, headers, body.as_bytes(), RESPONSE_TIMEOUT)
     }
 
     pub(super) fn call(&self, call: &str, body: &str) -> Result<String> {
@@ -119,7 +120,7 @@ impl Visitors {
         let root = lab.dir().join("root.crt");
         let forum = Forum {
             site: Site::https("www.example.com", &root)?,
-            address: lab.node(0).address(),
+            address: Arc::new(Mutex::new(lab.node(0).address())),
             album: Site::https("preview.example.com", &root)?,
             has_album: Arc::default(),
         };

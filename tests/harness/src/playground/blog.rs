@@ -8,7 +8,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 
-use super::{Playground, create_once, layer_of};
+use super::Playground;
+use super::guestbook::{create_once, layer_of};
 use crate::clients::Client;
 use crate::debian::Debian;
 use crate::image::write_image;

@@ -41,8 +41,35 @@ pub fn postgres_archive() -> Result<PathBuf> {
     Ok(dir.join("postgres.tar"))
 }
 
+/// The archive of an image with this name. Tests cannot download in a build, so it already has these
+/// packages of this host's Debian, and its `apt-get` only fails if a Dockerfile asks for others.
+pub fn debian_archive(image: &str, packages: &[&str]) -> Result<PathBuf> {
+    let dir = create_once(&format!("{image}-{}", packages.join("-")), |debian, dir| {
+        let apt_get = format!(
+            "#!/bin/sh\ncase $* in update | upgrade* | *' --no-install-recommends {}') ;; *) exit 100 ;; esac\n",
+            packages.join(" ")
+        );
+        let users = format!(
+            "root:x:0:0::/root:/bin/sh\npostgres:x:{SERVER_UID}:{SERVER_UID}::/var/lib/postgresql:/bin/sh\n"
+        );
+        let mut files = LayerFiles::default();
+        files.add_dir("usr/local/bin", 0o755, 0)?;
+        files.add_file("usr/bin/apt-get", 0o755, apt_get.as_bytes())?;
+        files.add_file("etc/passwd", 0o644, users.as_bytes())?;
+        let groups = format!("root:x:0:\npostgres:x:{SERVER_UID}:\n");
+        files.add_file("etc/group", 0o644, groups.as_bytes())?;
+        let layers =
+            [&applications::base(&debian.base()?)?, &layer_of(debian, packages)?, &files.finish()?];
+        write_image(image, &json!({ "Cmd": ["sh"] }), &layers, &dir.join("debian.tar"))
+    })?;
+    Ok(dir.join("debian.tar"))
+}
+
 /// Returns a directory that is kept with other downloads. `write` fills it if it is missing.
-pub(crate) fn create_once(name: &str, write: fn(&Debian, &Path) -> Result<()>) -> Result<PathBuf> {
+pub(crate) fn create_once(
+    name: &str,
+    write: impl FnOnce(&Debian, &Path) -> Result<()>,
+) -> Result<PathBuf> {
     let downloads = clients::directory()?;
     let dir = downloads.join(name);
     let lock = File::create(dir.with_extension("lock"))?;

@@ -41,6 +41,10 @@ case "$# ${1:-} ${2:-}" in
         ;;
     '1 new-wordpress ') ssh -n machine-1 publish-image wordpress:6 ;;
     '1 postgres ') send postgres ;;
+    '1 floating-address ')
+        send floating-address
+        cp -r "$(dirname "$request")/floating-address" ~
+        ;;
     '1 guestbook ')
         send postgres
         send guestbook
@@ -79,6 +83,7 @@ Usage: playground COMMAND
   new-wordpress       After that, give the tag wordpress:6 a new image in the mirror of Docker Hub
   guestbook           Create that swarm, and the files and images for the guide to PostgreSQL
   postgres-cluster    Create a swarm of three managers, and the files and the image for the guide to that example
+  floating-address    Add the files and the image for keepalived, as in the guide to routes
   postgres            Add the image postgres:15 to the mirror of Docker Hub
   s3                  Start https://s3.example.com/acme, with the keys example-key and example-secret
 END

@@ -159,8 +159,19 @@ impl Expressions {
 
     /// Writes bytes of the link-layer header, which has no checksum.
     pub(crate) fn set_link_payload(self, from: Register, offset: u32, length: u32) -> Self {
+        self.set_payload(Header::Link, from, offset, length)
+    }
+
+    /// Writes bytes of a header, and corrects no checksum.
+    pub(crate) fn set_payload(
+        self,
+        header: Header,
+        from: Register,
+        offset: u32,
+        length: u32,
+    ) -> Self {
         self.push("payload", |attributes| {
-            attributes.number(PAYLOAD_BASE, Header::Link as u32).number(PAYLOAD_OFFSET, offset);
+            attributes.number(PAYLOAD_BASE, header as u32).number(PAYLOAD_OFFSET, offset);
             attributes.number(PAYLOAD_LEN, length).number(PAYLOAD_SREG, from.code());
             attributes.number(PAYLOAD_CSUM_TYPE, 0).number(PAYLOAD_CSUM_OFFSET, 0);
             attributes.number(PAYLOAD_CSUM_FLAGS, 0);
@@ -336,6 +347,13 @@ impl Expressions {
         const IS_WILDCARD: u32 = 2;
         self.push_numbers("socket", &[(SOCKET_KEY, IS_WILDCARD), (SOCKET_DREG, SCRATCH.code())])
             .equals(SCRATCH, &[u8::from(true)])
+    }
+
+    /// Ends the rule unless a socket would receive the packet. Unlike the key for wildcards, this one
+    /// also finds a socket in TIME_WAIT.
+    pub(crate) fn socket_exists(self) -> Self {
+        const IS_TRANSPARENT: u32 = 0;
+        self.push_numbers("socket", &[(SOCKET_KEY, IS_TRANSPARENT), (SOCKET_DREG, SCRATCH.code())])
     }
 
     /// Translates the destination to the address, and optionally the port, in these registers.

@@ -30,6 +30,7 @@
 //! makes connections time out if Docker or Kubernetes enable `br_netfilter`. Connections to `::1`
 //! are therefore refused, and clients fall back to 127.0.0.1.
 
+mod arrival;
 mod node_nat;
 mod return_path;
 
@@ -37,8 +38,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::expression::{Expressions, Header, SCRATCH, TCP};
 
+pub use arrival::TaskAddresses;
 pub use node_nat::{NodeBridges, NodeNat, Outbound, Subnet};
-pub use return_path::{ProxyAddress, ReplyHook, ReturnPath};
+pub use return_path::{Ingress, ProxyAddress, ReplyHook, ReturnPath};
 
 /// Prefix of the MAC address of each node's ingress bridge.
 pub const NODE_MAC_PREFIX: [u8; 2] = [0x02, 0x4e];

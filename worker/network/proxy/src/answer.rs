@@ -146,6 +146,9 @@ fn decide(
     }
     let uri = request.uri();
     if uri.path() == target::HEALTH_PATH {
+        if state.needs_keys.load(Relaxed) && !state.has_keys.load(Relaxed) {
+            return Err(Refusal::NoCertificate);
+        }
         return Ok(Handling::Respond(text(StatusCode::OK, "ok\n".to_owned())));
     }
     let authority = target::authority(uri, request.headers())?;
@@ -366,8 +369,9 @@ async fn from_task(
     response.body_mut().permit = Some(permit); // The request counts until its body is dropped.
     *response.version_mut() = Version::HTTP_11;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let is_unchanged = response.status() == StatusCode::NOT_MODIFIED;
+    let status = response.status();
     let headers = response.headers_mut();
+    headers::correct_length(headers, status);
     let protocol = if is_upgrade { headers.remove(UPGRADE) } else { None };
     headers::rewrite_response(headers);
     if let Some(protocol) = protocol {
@@ -379,7 +383,9 @@ async fn from_task(
     if reply.is_protected {
         caching::make_private(headers);
     }
-    if is_unchanged && let Some(cached_tags) = &reply.cached_tags {
+    if status == StatusCode::NOT_MODIFIED
+        && let Some(cached_tags) = &reply.cached_tags
+    {
         caching::confirm_cached(headers, cached_tags);
     }
     if forward.route.spec.compresses
@@ -396,7 +402,7 @@ async fn from_task(
 async fn relay(upgrade: OnUpgrade, mut download: Download) -> Option<()> {
     let mut client = TokioIo::new(upgrade.await.ok()?);
     let (first_bytes, task) = download.link()?.upgraded()?;
-    let (reader, writer) = task.split();
+    let (reader, writer) = tokio::io::split(task);
     let mut whole_task = tokio::io::join(Cursor::new(first_bytes).chain(reader), writer);
     tokio::io::copy_bidirectional(&mut client, &mut whole_task).await.map(drop).ok()
 }

@@ -12,9 +12,11 @@ use tokio::sync::SemaphorePermit;
 
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
+use crate::exchange::finish_upload;
 use crate::gzip::Gzip;
 use crate::link::{self, Link};
 use crate::login::Login;
+use crate::state::State;
 use crate::task::{Load, Task};
 use crate::trial::PerSide;
 use crate::upload::{Progress, Stage};
@@ -39,6 +41,7 @@ pub(crate) struct Download {
 /// A task that is responding. Its connection (`link`) later returns to the task's pool through
 /// `load`, or stays with the client through `login` if the client has authenticated on it.
 pub(crate) struct Source {
+    pub(crate) state: &'static State,
     pub(crate) link: Link,
     pub(crate) load: Load,
     pub(crate) upload: Option<Progress>,
@@ -127,8 +130,15 @@ impl Drop for Download {
         if let Some(tally) = self.tally.take_if(|tally| self.awaits_task && !tally.is_endless) {
             tally.fail();
         }
-        if let Some(source) = self.source.take()
-            && (self.has_ended || source.link.is_end_stream())
+        let Some(source) = self.source.take() else { return };
+        if source.link.has_accepted_upload() {
+            // The request stays open until the task has got the whole body.
+            let held = (source.load, self.request.take(), self.permit.take());
+            source.state.tracker.spawn(async move {
+                finish_upload(source.link, source.upload.as_ref()).await;
+                drop(held);
+            });
+        } else if (self.has_ended || source.link.is_end_stream())
             && source.upload.is_none_or(|upload| upload.lock().stage == Stage::Complete)
             && source.link.is_reusable()
         {

@@ -14,7 +14,7 @@ use crate::activity::{Client, Phase, Verdict};
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Clients {
-    count_max: usize,
+    pub(crate) count_max: usize,
     registry: Mutex<Registry>,
 }
 

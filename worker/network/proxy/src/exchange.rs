@@ -72,7 +72,7 @@ impl Outgoing {
         &mut self,
         task: &Arc<Task>,
         route: &Route,
-        state: &State,
+        state: &'static State,
     ) -> Result<Response<Download>, Failure> {
         let load = Load::new(task); // Counts as an open request of the task while it lives.
         let progress = self.body.as_ref().and_then(Upload::progress);
@@ -92,18 +92,32 @@ impl Outgoing {
                     Box::pin(opening).await.map_err(Failure::Connect)?
                 }
             };
-            let failure = match self.attempt(&mut link, route, progress.as_ref()).await {
+            let result = tokio::select! {
+                biased;
+                result = self.attempt(&mut link, route, progress.as_ref()) => result,
+                never = async { Box::pin(task.make_room()).await }, if !is_reused => match never {},
+            };
+            let failure = match result {
                 Ok(response) => {
                     if is_reused {
                         task.set_keeps_links();
+                    } else if !route.https {
+                        task.set_plain(route);
                     }
                     let login = self.login.take();
                     return Ok(response.map(|()| {
-                        Download::from_task(Source { link, load, upload: progress, login })
+                        Download::from_task(Source { state, link, load, upload: progress, login })
                     }));
                 }
                 Err(failure) => failure,
             };
+            let is_unanswered = matches!(failure, Failure::Closed(_) | Failure::Invalid(Some(_)));
+            if is_unanswered && !route.https && !failure.is_silence() {
+                drop(link); // A server with one thread would not accept the next connection.
+                if Box::pin(task.expects_tls(route)).await {
+                    return Err(Failure::Refused(Refusal::ExpectsTls));
+                }
+            }
             // A healthy task may just have closed its idle connection, so a new one is tried.
             let was_stale =
                 is_reused && matches!(failure, Failure::Closed(_)) && !failure.is_silence();
@@ -194,6 +208,14 @@ async fn wait_for_head(
         link.set_silence_limit(None);
     }
     Ok(result)
+}
+
+/// Sends the rest of an upload whose response has ended, unless it pauses for too long.
+pub(crate) async fn finish_upload(link: Link, progress: Option<&Progress>) {
+    tokio::select! {
+        () = link.finish_upload() => {}
+        _ = wait_for_expiry(Instant::now(), progress, Some(UPLOAD_PAUSE)) => {}
+    }
 }
 
 fn timeout_of(route: &Route) -> Option<Duration> {

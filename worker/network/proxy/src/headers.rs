@@ -156,6 +156,18 @@ pub fn rewrite_response(headers: &mut HeaderMap) {
     remove_where(headers, is_hop_by_hop);
 }
 
+/// Over HTTP/2, clients refuse a 204 with a length, and a repeated length. See RFC 9110, section 8.6.
+pub(crate) fn correct_length(headers: &mut HeaderMap, status: http::StatusCode) {
+    let mut lengths = elements(headers, &CONTENT_LENGTH, b',');
+    let repeated = lengths.next().filter(|_| lengths.next().is_some()).map(HeaderValue::from_bytes);
+    drop(lengths);
+    if status == http::StatusCode::NO_CONTENT {
+        headers.remove(CONTENT_LENGTH);
+    } else if let Some(Ok(length)) = repeated {
+        headers.insert(CONTENT_LENGTH, length);
+    }
+}
+
 /// Whether the message has no transfer coding other than one `chunked`.
 pub(crate) fn has_plain_framing(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();

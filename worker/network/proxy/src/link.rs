@@ -9,6 +9,7 @@
 mod http1;
 mod http2;
 pub mod response;
+mod stream;
 
 use std::io::{self, ErrorKind};
 use std::net::Ipv4Addr;
@@ -25,6 +26,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_util::task::TaskTracker;
 
+use self::stream::Stream;
 use crate::refusal::Refusal;
 use crate::upload::Upload;
 
@@ -81,24 +83,49 @@ impl Link {
         deadline: impl Future<Output = ()>,
         tracker: &TaskTracker,
     ) -> io::Result<Self> {
-        let port = u16::try_from(route.port).map_err(io::Error::other)?;
-        let stream = tokio::select! {
-            biased; // A connection that is ready at the deadline is still used.
-            stream = TcpStream::connect((address, port)) => stream?,
-            () = deadline => return Err(ErrorKind::TimedOut.into()),
+        let connect = async {
+            let socket = connect(address, route).await?;
+            let stream = match route {
+                Route { h2c: true, .. } => {
+                    let connection = http2::Connection::open(socket, tracker).await?;
+                    return Ok(Protocol::Http2(Box::new(connection)));
+                }
+                Route { https: true, .. } => {
+                    Box::pin(Stream::with_tls(socket, &route.host)).await?
+                }
+                _ => Stream::Plain(socket),
+            };
+            io::Result::Ok(Protocol::Http1(Box::new(http1::Connection::new(stream))))
         };
-        set_options(&stream)?;
-        let protocol = if route.h2c {
-            Protocol::Http2(Box::new(http2::Connection::open(stream, tracker).await?))
-        } else {
-            Protocol::Http1(Box::new(http1::Connection::new(stream)))
+        let protocol = tokio::select! {
+            biased; // A connection that is ready at the deadline is still used.
+            protocol = connect => protocol?,
+            () = deadline => return Err(ErrorKind::TimedOut.into()),
         };
         Ok(Self { protocol, port: route.port, thread: thread::current().id() })
     }
 
     pub(crate) fn is_ready_for(&self, route: &Route) -> bool {
-        let is_http2 = matches!(self.protocol, Protocol::Http2(_));
-        self.port == route.port && is_http2 == route.h2c && self.is_reusable()
+        let has_protocol = match &self.protocol {
+            Protocol::Http1(connection) => {
+                !route.h2c && route.https == matches!(connection.stream, Stream::Tls(_))
+            }
+            Protocol::Http2(_) => route.h2c,
+        };
+        self.port == route.port && has_protocol && self.is_reusable()
+    }
+
+    /// Whether the task has sent a whole response of success before the end of the upload. Handlers
+    /// in Node.js can do that, and read the body afterward.
+    pub(crate) fn has_accepted_upload(&self) -> bool {
+        matches!(&self.protocol, Protocol::Http1(connection) if connection.has_accepted_upload())
+    }
+
+    /// Sends the rest of such an upload. No one is left to learn of an error.
+    pub(crate) async fn finish_upload(mut self) {
+        if let Protocol::Http1(connection) = &mut self.protocol {
+            drop(std::future::poll_fn(|cx| connection.poll_send(cx)).await);
+        }
     }
 
     /// Whether the last request has ended cleanly, and the task has not closed the connection.
@@ -176,7 +203,7 @@ impl Link {
     }
 
     /// After the status 101: the bytes that have followed the head, and the socket.
-    pub(crate) fn upgraded(&mut self) -> Option<(Bytes, &mut TcpStream)> {
+    pub(crate) fn upgraded(&mut self) -> Option<(Bytes, &mut Stream)> {
         let Protocol::Http1(connection) = &mut self.protocol else { return None };
         Some(connection.upgraded())
     }
@@ -188,10 +215,25 @@ impl Link {
         // Without the option, the route's timeout or the loss of the node ends the request.
         let set = |stream: &TcpStream| _ = SockRef::from(stream).set_tcp_user_timeout(limit);
         match &self.protocol {
-            Protocol::Http1(connection) => set(&connection.stream),
+            Protocol::Http1(connection) => set(connection.stream.socket()),
             Protocol::Http2(connection) => set(&connection.stream.lock()),
         }
     }
+}
+
+async fn connect(address: Ipv4Addr, route: &Route) -> io::Result<TcpStream> {
+    let port = u16::try_from(route.port).map_err(io::Error::other)?;
+    let socket = TcpStream::connect((address, port)).await?;
+    set_options(&socket).map(|()| socket)
+}
+
+/// Whether the program at the port of a route completes a handshake of TLS, or refuses it with an alert.
+pub(crate) async fn speaks_tls(address: Ipv4Addr, route: &Route) -> bool {
+    let handshake = async { Stream::with_tls(connect(address, route).await?, &route.host).await };
+    let is_alert =
+        |error: io::Error| matches!(error.downcast(), Ok(rustls::Error::AlertReceived(_)));
+    let result = tokio::time::timeout(SILENCE_MAX, handshake).await;
+    result.is_ok_and(|result| result.err().is_none_or(is_alert))
 }
 
 /// Options for the connections of both clients and tasks.

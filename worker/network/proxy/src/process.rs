@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use fd_socket::{Channel, detach};
 use proxy_client::message::{self, LARGE_BYTES_MAX, Request, Response};
-use proxy_client::{PROGRAM, Status, Table};
+use proxy_client::{PROGRAM, Route, Status, Table};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::task::JoinSet;
@@ -43,6 +43,9 @@ use crate::{privileges, tls};
 const OOM_SCORE_ADJ: i16 = -400;
 
 const CONNECTIONS_MAX: u64 = 20_000;
+/// The machine's memory for each connection. A WebSocket takes 50 KiB, so all fill a quarter of it.
+const MEMORY_BYTES_PER_CONNECTION: u64 = 200 << 10;
+
 /// Interval of [`sweep`], which enforces the time limits of connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -126,11 +129,17 @@ async fn sweep(state: &State) {
     }
 }
 
+/// Half of the descriptors are for connections to tasks.
+fn connections_max(files_max: u64, memory_bytes: u64) -> usize {
+    CONNECTIONS_MAX.min(files_max / 2).min(memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize
+}
+
 impl Process {
     fn new(release: &str) -> Result<Self> {
-        // Half of the descriptors are for connections to tasks.
         let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let clients = Clients::new(CONNECTIONS_MAX.min(files_max / 2) as usize);
+        let machine = rustix::system::sysinfo();
+        let memory_bytes = machine.totalram * u64::from(machine.mem_unit);
+        let clients = Clients::new(connections_max(files_max, memory_bytes));
         // The state lives as long as the process, so its users need no reference count.
         let state: &State = Box::leak(Box::new(State::new(clients)));
         std::panic::set_hook(Box::new(|panic| state.warn(format_args!("{panic}"))));
@@ -173,6 +182,7 @@ impl Process {
         let state = self.state;
         if let Some(keys) = request.keys {
             state.keys.store(Arc::new(state.keys.load().updated(keys)));
+            state.has_keys.store(true, Relaxed);
         }
         if let Some(table) = request.table {
             self.set_table(table);
@@ -212,6 +222,7 @@ impl Process {
     }
 
     fn set_table(&mut self, table: Table) {
+        self.state.needs_keys.store(table.routes().any(Route::needs_keys), Relaxed);
         let routes = self.state.routes.load().updated(table);
         let mut staying = HashSet::new();
         for task in routes.tasks() {
@@ -246,5 +257,17 @@ async fn next_daemon(control: &UnixListener) -> Channel {
             Ok((stream, _)) => return Channel::new(stream),
             Err(_) => sleep(ACCEPT_PAUSE).await, // Usually a passing lack of descriptors.
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_machine_takes_fewer_connections() {
+        assert_eq!(connections_max(1 << 20, 512 << 20), 2621);
+        assert_eq!(connections_max(1 << 20, 4 << 30), 20_000);
+        assert_eq!(connections_max(1024, 4 << 30), 512);
     }
 }

@@ -24,6 +24,10 @@ pub enum Refusal {
     LargeHeaders,
     #[error("the service does not listen on the port of this route, or sent no valid response")]
     NoResponse,
+    #[error(
+        "the service expects TLS on the port of this route, which needs the option protocol=https"
+    )]
+    ExpectsTls,
     #[error("the tasks of the service cannot be reached: their nodes may be down")]
     Unreachable,
     #[error("the service has no task that runs and listens on the port of this route")]
@@ -53,6 +57,7 @@ impl Refusal {
     pub(crate) fn failure(self) -> Option<FailureKind> {
         match self {
             Self::NoResponse => Some(FailureKind::NoResponse),
+            Self::ExpectsTls => Some(FailureKind::ExpectsTls),
             Self::Unreachable => Some(FailureKind::Unreachable),
             Self::NoTask => Some(FailureKind::NoTask),
             Self::Unavailable => Some(FailureKind::Overloaded),
@@ -86,7 +91,7 @@ impl Refusal {
             Self::SlowUpload => StatusCode::REQUEST_TIMEOUT,
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Self::LargeHeaders => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-            Self::NoResponse | Self::Unreachable => StatusCode::BAD_GATEWAY,
+            Self::NoResponse | Self::ExpectsTls | Self::Unreachable => StatusCode::BAD_GATEWAY,
             Self::NoTask
             | Self::NoCertificate
             | Self::Unavailable

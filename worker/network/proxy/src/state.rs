@@ -17,8 +17,8 @@ use crate::gzip::Compressors;
 use crate::routes::Routes;
 use crate::tls::Keyring;
 
-/// Limit for open requests to tasks. That for connections is not enough: HTTP/2 has many on each.
-const REQUESTS_MAX: usize = 40_000;
+/// Limit for open requests to tasks, for each possible connection. HTTP/2 has many on one.
+const REQUESTS_PER_CONNECTION: usize = 2;
 
 /// Limit for open shadow copies, which are requests that are mirrored to a new version.
 const SHADOW_COPIES_MAX: usize = 100;
@@ -37,6 +37,10 @@ pub(crate) struct State {
     /// Its only permit belongs to the thread that runs bcrypt.
     pub(crate) hashing: Semaphore,
     pub(crate) compressors: Compressors,
+    /// Whether the daemon has sent the keys, of which there may be none.
+    pub(crate) has_keys: AtomicBool,
+    /// Whether a route needs them.
+    pub(crate) needs_keys: AtomicBool,
     /// Whether a successor has the listening sockets.
     pub(crate) is_retired: AtomicBool,
     /// Whether the retired process no longer receives changes of the routes.
@@ -59,12 +63,14 @@ impl State {
         Self {
             routes: ArcSwap::default(),
             keys: ArcSwap::default(),
-            clients,
             access_log: AccessLog::new(),
-            request_permits: Semaphore::new(REQUESTS_MAX),
+            request_permits: Semaphore::new(REQUESTS_PER_CONNECTION * clients.count_max),
+            clients,
             shadow_copy_permits: Semaphore::new(SHADOW_COPIES_MAX),
             hashing: Semaphore::new(1),
             compressors: Compressors::default(),
+            has_keys: AtomicBool::new(false),
+            needs_keys: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
             is_stale: AtomicBool::new(false),
             tracker: TaskTracker::new(),

@@ -1,5 +1,6 @@
 //! A task of a service: its load, its health and the idle connections (links) to it.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,12 +12,17 @@ use proxy_client::{Backend, Route};
 use tokio::sync::Notify;
 
 use crate::hash::hash;
-use crate::link::Link;
+use crate::link::{self, Link};
 
 /// Maximum number of idle connections to a task.
 const IDLE_MAX: usize = 1024;
 
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// An idle connection occupies a thread of a simple server, which its health check and the proxies of
+/// other nodes may need.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time after which a request on a new connection begins to close idle ones.
+const QUEUED_AFTER: Duration = Duration::from_millis(20);
 
 /// Longest idle time of a connection for a request that cannot be repeated. Servers close idle
 /// connections after as little as two seconds, and the request would be lost in that race.
@@ -41,6 +47,8 @@ pub(crate) struct Task {
     is_lost: AtomicBool,
     /// Whether it has answered a request on a connection that was used before.
     keeps_links: AtomicBool,
+    /// The ports whose protocol is known, and whether that is TLS.
+    tls_ports: Mutex<BTreeMap<u32, bool>>,
     silent_sweeps_left: AtomicU8,
     open_requests: AtomicUsize,
     /// The most recently used one is last. `None` once the task has left the routing table.
@@ -66,6 +74,7 @@ impl Task {
             became_lost: Notify::new(),
             is_lost: AtomicBool::new(false),
             keeps_links: AtomicBool::new(false),
+            tls_ports: Mutex::default(),
             silent_sweeps_left: AtomicU8::new(0),
             open_requests: AtomicUsize::new(0),
             idle: Mutex::new(Some(Vec::new())),
@@ -149,6 +158,40 @@ impl Task {
                 link.move_to_this_thread().ok() // After an error, the caller opens a new one.
             }
         }
+    }
+
+    /// Closes idle connections while a request waits on a new one. A server with a thread for each
+    /// connection may have none left, and then only accepts the new one when an old one ends.
+    pub(crate) async fn make_room(&self) -> ! {
+        let close_oldest = |idle_min| {
+            if let Some(idle) = &mut *self.idle.lock()
+                && idle.first().is_some_and(|entry| entry.last_use.elapsed() >= idle_min)
+            {
+                idle.remove(0);
+            }
+        };
+        close_oldest(UNREPEATABLE_IDLE_MAX);
+        let mut pause = QUEUED_AFTER;
+        loop {
+            tokio::time::sleep(pause).await;
+            close_oldest(QUEUED_AFTER);
+            pause = pause.saturating_mul(2);
+        }
+    }
+
+    /// Notes that the port of a route has answered without TLS.
+    pub(crate) fn set_plain(&self, route: &Route) {
+        self.tls_ports.lock().insert(route.port, false);
+    }
+
+    /// Whether a request has failed because the port expects TLS. The task is only asked once.
+    pub(crate) async fn expects_tls(&self, route: &Route) -> bool {
+        if let Some(is_tls) = self.tls_ports.lock().get(&route.port) {
+            return *is_tls;
+        }
+        let is_tls = link::speaks_tls(self.address, route).await;
+        self.tls_ports.lock().insert(route.port, is_tls);
+        is_tls
     }
 
     /// Called each second: counts down the silence, and closes old idle connections.

@@ -25,8 +25,8 @@ pub use networks::containers::PortConflict;
 pub use networks::local::{BridgeDefaults, LocalEndpoint, LocalNetwork, LocalNetworkError};
 pub use networks::{Networks, Options, attachments};
 pub use resolv_conf::{
-    forwarded_resolv_conf, forwarding_dns, host_resolv_conf, is_tunnel, reachable_resolv_conf,
-    user_resolv_conf,
+    forwarded_resolv_conf, forwarding_dns, has_net_admin, host_resolv_conf, is_tunnel,
+    reachable_resolv_conf, user_resolv_conf,
 };
 pub use sysctls::default_sysctls;
 pub use wireguard_keys::KeyTiming;

@@ -1,19 +1,24 @@
 //! DNS settings for containers, from the user and from the node.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use datapath_client::DNS_ADDRESS;
 use datapath_client::resolv_conf::ResolvConf;
-use types::TaskSpec;
-use types::container_spec::DnsConfig;
+use types::container_spec::{Capability, DnsConfig};
+use types::{TaskSpec, Text};
 
 /// Whether a task is a sidecar that can change the routes of its guests, as a VPN does.
 #[must_use]
 pub fn is_tunnel(spec: &TaskSpec) -> bool {
-    let mut added = spec.container.capability_add.iter();
     spec.is_sidecar()
         && (spec.compose.as_ref().is_some_and(|options| options.privileged)
-            || added.any(|capability| ["CAP_NET_ADMIN", "ALL"].contains(&&**capability)))
+            || has_net_admin(&spec.container.capability_add))
+}
+
+#[must_use]
+pub fn has_net_admin(added: &BTreeSet<Text<Capability>>) -> bool {
+    added.iter().any(|capability| ["CAP_NET_ADMIN", "ALL"].contains(&&**capability))
 }
 
 /// The settings of the embedded DNS server in the container of a task. In a tunnel, it queries the

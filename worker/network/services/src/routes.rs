@@ -18,7 +18,7 @@ use types::NetworkId;
 use types::certificate::RouteKeys;
 use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
 use types::network::Affinity;
-use types::route::{RequestFailure, Route, Tls, page_key, passwords_key};
+use types::route::{RequestFailure, Route, TaskProtocol, Tls, page_key, passwords_key};
 
 /// Interval at which the proxy's status is checked for problems.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
@@ -104,6 +104,7 @@ fn route_statistics(counts: RouteCounts) -> Option<RouteStatistics> {
         FailureKind::Unknown => RequestFailure::Unknown,
         FailureKind::Status => RequestFailure::Status(counts.last_status.try_into().ok()?),
         FailureKind::NoResponse => RequestFailure::NoResponse,
+        FailureKind::ExpectsTls => RequestFailure::ExpectsTls,
         FailureKind::Unreachable => RequestFailure::Unreachable,
         FailureKind::NoTask => RequestFailure::NoTask,
         FailureKind::Overloaded => RequestFailure::Overloaded,
@@ -263,7 +264,8 @@ fn proxy_route(route: &Route) -> proxy_client::Route {
         port: route.port.into(),
         tls: route.tls != Tls::Off,
         acme: route.tls == Tls::Auto,
-        h2c: route.is_h2c,
+        h2c: route.protocol == TaskProtocol::H2c,
+        https: route.protocol == TaskProtocol::Https,
         strip: route.strips,
         timeout_ms: route.timeout.as_millis().try_into().unwrap_or(u64::MAX),
         redirect: route.redirect.clone(),

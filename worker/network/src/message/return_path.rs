@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{
     RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
@@ -10,11 +11,14 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use types::network::node_mac;
 
-use super::{CREATE, add_neighbor, family, replace_route};
+use super::{CREATE, add_neighbor, family, replace_route, route_message};
 use crate::return_path::ReplyRoute;
 use crate::socket::Request;
 
 const RETURN_PATH_TABLE: u8 = 100;
+
+/// Before the rules with which VPNs take all packets: gluetun's begin at 98, and Tailscale's at 5210.
+const RULE_PRIORITY: u32 = 50;
 
 /// Index of `lo` in every namespace.
 const LOOPBACK_INDEX: u32 = 1;
@@ -35,8 +39,11 @@ pub(crate) fn route_replies(
     rule.header.family = family(gateway);
     rule.header.table = RETURN_PATH_TABLE;
     rule.header.action = RuleAction::ToTable;
-    rule.attributes =
-        vec![RuleAttribute::FwMark(nft::mesh::MARK), RuleAttribute::FwMask(nft::mesh::MARK)];
+    rule.attributes = vec![
+        RuleAttribute::Priority(RULE_PRIORITY),
+        RuleAttribute::FwMark(nft::mesh::MARK),
+        RuleAttribute::FwMask(nft::mesh::MARK),
+    ];
     let add_rule = Request { message: RouteNetlinkMessage::NewRule(rule), flags: CREATE };
     let mut route = RouteMessage::default();
     route.header.address_family = family(gateway);
@@ -73,6 +80,21 @@ pub(crate) fn route_replies(
         }
     }
     requests
+}
+
+/// Shows the addresses to which visitors are translated as subnets of the ingress interface, whose
+/// own address is `source`. No packet takes these routes, because the addresses are local. But a
+/// firewall such as gluetun's only accepts packets for the subnets of their interface.
+pub(crate) fn show_arrivals(link_index: u32, source: IpAddr, task: &[IpAddr]) -> Vec<Request> {
+    let of_nodes = nft::mesh::NODE_ADDRESSES
+        .map(|subnet| IpNet::new_assert(subnet.address, subnet.prefix_bits));
+    let subnets = task.iter().copied().map(IpNet::from).chain(of_nodes);
+    let to_request = |subnet| {
+        let mut route = route_message(link_index, subnet, None);
+        route.attributes.push(RouteAttribute::PrefSource(source.into()));
+        replace_route(route)
+    };
+    subnets.filter(|subnet| subnet.addr().is_ipv4() && source.is_ipv4()).map(to_request).collect()
 }
 
 /// Makes all addresses of a subnet local.

@@ -6,6 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use netlink_packet_route::link::{
@@ -26,6 +27,9 @@ use crate::socket::Notifications;
 use crate::state::{KernelSettings, KernelState, LinkKind, LinkName};
 use crate::{Error, namespace};
 
+/// Until both ends of a path know that it has shrunk, one drops the large datagrams of the other.
+const WATCH_PERIOD: Duration = Duration::from_secs(4);
+
 /// The links, with the notifications of the kernel about their changes.
 pub(super) struct Links {
     pub(super) kernel: KernelNetwork,
@@ -37,6 +41,7 @@ pub(super) struct Links {
     device_mtu: u32,
     /// The local and remote address for each other node.
     paths: Vec<(IpAddr, IpAddr)>,
+    watched_at: Instant,
     /// The kernel's settings, such as IPv6 support, from which the last applied state was derived.
     pub(super) settings: KernelSettings,
 }
@@ -50,6 +55,7 @@ impl Links {
             path_mtu: PathMtu::open(),
             device_mtu: MTU_DEFAULT,
             paths: Vec::new(),
+            watched_at: Instant::now(),
             settings: KernelSettings::default(),
         })
     }
@@ -163,6 +169,19 @@ impl Links {
     /// Lets the routers between the nodes report a smaller MTU than that of the devices.
     pub(super) fn probe_paths(&mut self) {
         self.path_mtu.probe(&self.paths, self.device_mtu);
+    }
+
+    /// The time of the next [`Self::watch_paths`]; `None` without other nodes.
+    pub(super) fn watch_at(&self) -> Option<Instant> {
+        (!self.paths.is_empty()).then_some(self.watched_at + WATCH_PERIOD)
+    }
+
+    /// Sends probes with the present MTU, so that routers only answer if a path has shrunk.
+    pub(super) fn watch_paths(&mut self) {
+        if self.watch_at().is_some_and(|due| due <= Instant::now()) {
+            self.watched_at = Instant::now();
+            self.path_mtu.probe(&self.paths, self.underlay.mtu);
+        }
     }
 
     /// Creates a macvlan or ipvlan interface of a container. `network` is the name of its network.

@@ -42,7 +42,7 @@ const fn character_rule(major: u32, minor: Option<u32>) -> DeviceRule {
 
 /// The default rules: every device node may be created (`m`; `mknod` also requires a capability),
 /// but only the listed character devices may be read and written.
-static DEFAULT_RULES: [DeviceRule; 11] = [
+static DEFAULT_RULES: [DeviceRule; 12] = [
     DeviceRule {
         kind: DeviceKind::Character,
         major: None,
@@ -50,15 +50,16 @@ static DEFAULT_RULES: [DeviceRule; 11] = [
         access: Cow::Borrowed("m"),
     },
     DeviceRule { kind: DeviceKind::Block, major: None, minor: None, access: Cow::Borrowed("m") },
-    character_rule(1, Some(3)), // null
-    character_rule(1, Some(5)), // zero
-    character_rule(1, Some(7)), // full
-    character_rule(1, Some(8)), // random
-    character_rule(1, Some(9)), // urandom
-    character_rule(5, Some(0)), // tty
-    character_rule(5, Some(1)), // console
-    character_rule(5, Some(2)), // ptmx
-    character_rule(136, None),  // pts/*
+    character_rule(1, Some(3)),    // null
+    character_rule(1, Some(5)),    // zero
+    character_rule(1, Some(7)),    // full
+    character_rule(1, Some(8)),    // random
+    character_rule(1, Some(9)),    // urandom
+    character_rule(5, Some(0)),    // tty
+    character_rule(5, Some(1)),    // console
+    character_rule(5, Some(2)),    // ptmx
+    character_rule(10, Some(200)), // net/tun, which is of no use without `NET_ADMIN`
+    character_rule(136, None),     // pts/*
 ];
 
 /// The default rules and those of the container.
@@ -162,8 +163,8 @@ mod tests {
         let mknod = 1;
         let read = 2;
         let write = 4;
-        let tun = DeviceRule { access: Cow::Borrowed("r"), ..character_rule(10, Some(200)) };
-        let filter = program(&[tun]);
+        let kvm = DeviceRule { access: Cow::Borrowed("r"), ..character_rule(10, Some(232)) };
+        let filter = program(&[kvm]);
         for (kind, access, major, minor, expected) in [
             (character, read | write, 1, 3, permitted),
             (character, read | write | mknod, 1, 9, permitted),
@@ -177,8 +178,9 @@ mod tests {
             (block, read, 8, 0, denied),
             (block, read, 1, 3, denied),
             (character, read, 10, 229, denied),    // fuse
-            (character, read, 10, 200, permitted), // tun
-            (character, write, 10, 200, denied),
+            (character, read | write, 10, 200, permitted), // tun
+            (character, read, 10, 232, permitted),
+            (character, write, 10, 232, denied),
         ] {
             let result = run(&filter, kind, access, major, minor);
             assert_eq!(result, expected, "kind {kind} access {access} {major}:{minor}");

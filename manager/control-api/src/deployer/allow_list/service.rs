@@ -112,7 +112,7 @@ impl AllowList<'_> {
             path: _,
             port: _,
             tls,
-            is_h2c: _,
+            protocol: _,
             strips: _,
             timeout: _,
             // Its own tasks could send visitors to any host as well.

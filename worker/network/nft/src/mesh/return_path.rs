@@ -12,29 +12,28 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::BorrowedFd;
 
+use super::arrival::{self, TaskAddresses};
 use super::{
-    ETHERNET_DESTINATION, ETHERNET_SOURCE, MARK, NODE_ADDRESSES, NODE_MAC_PREFIX, Subnet,
-    clamp_handshake,
+    ETHERNET_DESTINATION, ETHERNET_SOURCE, MARK, NODE_ADDRESSES, NODE_MAC_PREFIX, clamp_handshake,
 };
 use crate::balancer::PRIORITY_TRANSLATE;
 use crate::compile::Layout;
 use crate::error::Result;
 use crate::expression::{
-    Connection, DIRECTION_ORIGINAL, Expressions, Header, Meta, Register, SCRATCH, TCP, UDP,
-    address_bytes, arriving_on,
+    Connection, DIRECTION_ORIGINAL, Expressions, Header, Meta, Register, SCRATCH, TCP, arriving_on,
 };
 use crate::ruleset_sync::{Applied, Difference, RulesetSync};
 use crate::service::check_interface;
 use crate::table::{
     Family, Hook, PRIORITY_FILTER, PRIORITY_MANGLE, PRIORITY_RAW, PRIORITY_SOURCE_NAT, Ruleset,
-    family_of,
+    Table, family_of,
 };
 
 /// Name of the tables in the families `inet` and `netdev`.
 const TABLE: &str = "swarm-way-back";
 
 /// A node's MAC address has a prefix of two bytes, and then its index in four bytes.
-const INDEX_OFFSET: u32 = 2;
+pub(super) const INDEX_OFFSET: u32 = 2;
 const INDEX_BYTES: u32 = 4;
 
 /// The real and the visible source address of the HTTP proxies that run on the nodes.
@@ -46,6 +45,17 @@ pub struct ProxyAddress {
     pub shown: Ipv4Addr,
 }
 
+/// The interface of a task on the ingress network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ingress {
+    pub interface: String,
+    pub index: u32,
+    pub mac: [u8; 6],
+    pub addresses: Vec<IpAddr>,
+    pub proxy: Option<ProxyAddress>,
+    pub hook: ReplyHook,
+}
+
 /// The place where replies get the MAC address of their node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyHook {
@@ -53,17 +63,10 @@ pub enum ReplyHook {
     Egress,
     /// Where they arrive at the loopback interface, through which the namespace must route them.
     /// This is the only other hook at which they have both their mark and an Ethernet header.
-    Loopback {
-        /// Index and MAC address of the ingress interface, through which they continue.
-        index: u32,
-        mac: [u8; 6],
-    },
+    Loopback,
     /// Like [`Self::Loopback`], but the kernel takes the MAC address from the entries of
     /// [`Self::neighbors`]. Recent kernels forbid rules that change a packet in a user namespace.
-    Neighbors {
-        /// Index of the ingress interface.
-        index: u32,
-    },
+    Neighbors,
 }
 
 /// Start of the addresses in [`ReplyHook::neighbors`]. For IPv4, it is in a reserved range.
@@ -98,25 +101,16 @@ impl ReturnPath {
         Ok(Self { sync })
     }
 
-    /// Installs the rules for the interface on the ingress network, with `proxy` if there is one.
-    ///
-    /// `default_sources` has the source addresses, at most one per family, of the interface with
-    /// the default route. A UDP server that listens on all addresses replies from there, and its
-    /// replies would not match their connections. So requests are translated to this address.
-    pub fn install(
-        &mut self,
-        interface: &str,
-        default_sources: &[IpAddr],
-        proxy: Option<ProxyAddress>,
-        hook: ReplyHook,
-    ) -> Result<Applied> {
-        check_interface(interface)?;
-        let mut ruleset = ruleset(interface, default_sources, hook);
-        if let Some(proxy) = proxy {
-            let input = Hook::new("nat", Hook::INPUT, PRIORITY_SOURCE_NAT);
-            let inet = ruleset.table(Family::Inet, TABLE);
-            inet.add_chain("proxy", Some(input), vec![translate_proxy_source(interface, proxy)]);
-        }
+    /// Installs the rules that lead visitors to the program, and those of the mesh back to their node.
+    pub fn install(&mut self, ingress: Option<&Ingress>, task: &TaskAddresses) -> Result<Applied> {
+        let names =
+            ingress.map(|ingress| &ingress.interface).into_iter().chain(&task.outer_interface);
+        names.into_iter().try_for_each(|name| check_interface(name))?;
+        let mut ruleset = ingress.map(|ingress| ruleset(ingress, task)).unwrap_or_default();
+        let mut calls = arrival::of_host_ports(task);
+        calls.extend(ingress.into_iter().flat_map(|ingress| arrival::of_mesh(ingress, task)));
+        let hook = Hook::new("nat", Hook::PREROUTING, PRIORITY_TRANSLATE);
+        ruleset.table(Family::Inet, TABLE).add_chain("call", Some(hook), calls);
         self.sync.replace_rules(ruleset)
     }
 
@@ -135,7 +129,8 @@ impl ReturnPath {
     }
 }
 
-fn ruleset(interface: &str, default_sources: &[IpAddr], reply_hook: ReplyHook) -> Ruleset {
+fn ruleset(ingress: &Ingress, task: &TaskAddresses) -> Ruleset {
+    let interface = &ingress.interface;
     let mut ruleset = Ruleset::default();
     let inet = ruleset.table(Family::Inet, TABLE);
     let hook = |kind, number, priority| Some(Hook::new(kind, number, priority));
@@ -159,10 +154,10 @@ fn ruleset(interface: &str, default_sources: &[IpAddr], reply_hook: ReplyHook) -
         .set_connection(Connection::Mark, SCRATCH);
     inet.add_chain("remember", hook("filter", Hook::PREROUTING, PRIORITY_MANGLE), vec![remember]);
 
-    let mut translations: Vec<_> =
-        default_sources.iter().map(|address| translate_udp_to(interface, *address)).collect();
-    translations.extend(NODE_ADDRESSES.map(|subnet| translate_tcp_by_node(interface, subnet)));
-    inet.add_chain("call", hook("nat", Hook::PREROUTING, PRIORITY_TRANSLATE), translations);
+    if let Some(proxy) = ingress.proxy {
+        let translation = translate_proxy_source(interface, proxy);
+        inet.add_chain("proxy", hook("nat", Hook::INPUT, PRIORITY_SOURCE_NAT), vec![translation]);
+    }
 
     // The test overwrites the register, so the mark is loaded again to copy it to the reply.
     let of_mesh = || Expressions::default().connection_has(Connection::Mark, MARK);
@@ -174,30 +169,38 @@ fn ruleset(interface: &str, default_sources: &[IpAddr], reply_hook: ReplyHook) -
     let clamp = clamp_handshake(of_mesh());
     inet.add_chain("fit", hook("filter", Hook::POSTROUTING, PRIORITY_MANGLE), vec![clamp]);
 
-    let (device_hook, reply_rules) = reply_chain(interface, reply_hook);
-    ruleset.table(Family::Netdev, TABLE).add_chain("address", Some(device_hook), reply_rules);
+    add_reply_chains(ingress, task, ruleset.table(Family::Netdev, TABLE));
     ruleset
 }
 
-/// The hook and the rules that address replies to their node.
-fn reply_chain(interface: &str, reply_hook: ReplyHook) -> (Hook, Vec<Expressions>) {
-    let (device, hook_number, rules) = match reply_hook {
-        ReplyHook::Egress => (interface, Hook::EGRESS, vec![set_node_mac()]),
-        ReplyHook::Loopback { index, mac } => {
-            let rule = set_node_mac()
-                .constant(SCRATCH, &mac)
-                .set_link_payload(SCRATCH, ETHERNET_SOURCE, INDEX_OFFSET + INDEX_BYTES)
-                .constant(SCRATCH, &index.to_ne_bytes())
-                .forward_to(SCRATCH);
-            ("lo", Hook::INGRESS, vec![rule])
-        }
-        ReplyHook::Neighbors { index } => {
-            let rules = NODE_ADDRESSES.map(|subnet| forward_to_node(index, subnet.address));
-            ("lo", Hook::INGRESS, rules.to_vec())
-        }
+/// Adds the chains that address replies to their node.
+fn add_reply_chains(ingress: &Ingress, task: &TaskAddresses, table: &mut Table) {
+    let mut add = |name, device: &str, hook_number, rules| {
+        let hook = Hook::new("filter", hook_number, PRIORITY_FILTER);
+        table.add_chain(name, Some(Hook { device: Some(device.to_owned()), ..hook }), rules);
     };
-    let hook = Hook::new("filter", hook_number, PRIORITY_FILTER);
-    (Hook { device: Some(device.to_owned()), ..hook }, rules)
+    let send_from_ingress = || {
+        set_node_mac()
+            .constant(SCRATCH, &ingress.mac)
+            .set_link_payload(SCRATCH, ETHERNET_SOURCE, INDEX_OFFSET + INDEX_BYTES)
+            .constant(SCRATCH, &ingress.index.to_ne_bytes())
+            .forward_to(SCRATCH)
+    };
+    match ingress.hook {
+        ReplyHook::Egress => {
+            add("address", &ingress.interface, Hook::EGRESS, vec![set_node_mac()]);
+            // wg-quick puts its routing rules before all others. Its users exempt their own network with
+            // a route to the default gateway, which replies then take.
+            if let Some(outer) = &task.outer_interface {
+                add("detour", outer, Hook::EGRESS, vec![send_from_ingress()]);
+            }
+        }
+        ReplyHook::Loopback => add("address", "lo", Hook::INGRESS, vec![send_from_ingress()]),
+        ReplyHook::Neighbors => {
+            let rules = NODE_ADDRESSES.map(|subnet| forward_to_node(ingress.index, subnet.address));
+            add("address", "lo", Hook::INGRESS, rules.to_vec());
+        }
+    }
 }
 
 /// Starts a rule for packets that have [`MARK`]. The test overwrites the mark in the register.
@@ -231,32 +234,8 @@ fn set_node_mac() -> Expressions {
 }
 
 /// Ends the rule unless a node forwarded the packet over the ingress network.
-fn from_node(interface: &str) -> Expressions {
+pub(super) fn from_node(interface: &str) -> Expressions {
     arriving_on(interface).payload_is(Header::Link, ETHERNET_SOURCE, &NODE_MAC_PREFIX)
-}
-
-/// Translates a TCP connection to the address in `subnet` for its node: 240.0.0.7 for index 7.
-///
-/// A client can use the same port for connections through several nodes. Without this rule,
-/// conntrack changes the port of the later connection to a random one, which often belongs to a
-/// socket in TIME_WAIT. That socket rejects the SYN because of its timestamp, and the client waits
-/// for a second. Connections to servers that listen on a single address are not changed.
-fn translate_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
-    let family = family_of(subnet.address);
-    // The rule loads as many bytes of the Ethernet header as an address has. The mask keeps the
-    // index of the node: its last three bytes for IPv4, and all four for IPv6.
-    let (offset, mask) = match subnet.address {
-        IpAddr::V4(_) => (ETHERNET_SOURCE + INDEX_OFFSET, vec![0, 255, 255, 255]),
-        IpAddr::V6(_) => (ETHERNET_DESTINATION, [[0; 4], [0; 4], [255; 4], [0; 4]].concat()),
-    };
-    let length = u32::try_from(mask.len()).expect("an address is short");
-    from_node(interface)
-        .meta_starts_with(Meta::Family, &[family.number()])
-        .protocol_is(TCP)
-        .socket_is_wildcard()
-        .payload(SCRATCH, Header::Link, offset, length)
-        .and_xor(SCRATCH, &mask, &address_bytes(subnet.address))
-        .translate_destination(family, SCRATCH, None)
 }
 
 /// Translates the source of TCP connections from the nodes themselves. Their replies have the mark
@@ -267,14 +246,4 @@ fn translate_proxy_source(interface: &str, proxy: ProxyAddress) -> Expressions {
         .protocol_is(TCP)
         .payload_is(Header::Network, Layout::V4.source_offset, &proxy.real.octets())
         .translate_source(proxy.shown.into())
-}
-
-/// Translates UDP packets of the mesh to this address of the namespace.
-fn translate_udp_to(interface: &str, address: IpAddr) -> Expressions {
-    let family = family_of(address);
-    from_node(interface)
-        .meta_starts_with(Meta::Family, &[family.number()])
-        .protocol_is(UDP)
-        .constant(SCRATCH, &address_bytes(address))
-        .translate_destination(family, SCRATCH, None)
 }

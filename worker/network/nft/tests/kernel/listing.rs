@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use swarm_nft::host_firewall::{BlockPolicy, ClusterPorts, Forwarding, HostFirewall, HostPolicy};
-use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReplyHook, ReturnPath, Subnet};
+use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReturnPath, Subnet, TaskAddresses};
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice, TunnelSender};
 use swarm_nft::source_guard::{PortPolicy, Sender, SourceGuard};
 use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
@@ -67,9 +67,15 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
     all_services.extend(services(virtual_port, Some(8080)));
     Balancer::open(namespace.fd(), SHUFFLE_SEED)?.replace(all_services)?;
     namespace.ip("link add ing0 type veth peer name ing1")?;
-    let sources = ["172.30.0.2".parse()?, "fd30::2".parse()?];
-    let proxy = None;
-    ReturnPath::open(namespace.fd())?.install("ing0", &sources, proxy, ReplyHook::Egress)?;
+    let outer = vec!["172.30.0.2".parse()?, "fd30::2".parse()?];
+    let task = TaskAddresses {
+        all: [vec!["10.0.1.2".parse()?], outer.clone()].concat(),
+        outer_interface: Some("ing1".to_owned()),
+        outer,
+        host_ports: vec![(Protocol::Tcp, 80)],
+    };
+    let ingress = crate::mesh::ingress(["241.0.0.2".parse()?, "fd41::2".parse()?]);
+    ReturnPath::open(namespace.fd())?.install(Some(&ingress), &task)?;
     assert_listed(&namespace, &["table ip swarm-balancer", "table ip6 swarm-balancer"])?;
     // These are the tables of `ReturnPath`.
     assert_listed(&namespace, &["table inet swarm-way-back", "table netdev swarm-way-back"])

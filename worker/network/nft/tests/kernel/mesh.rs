@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, Result};
 use rustix::net::{AddressFamily, SocketType};
-use swarm_nft::mesh::{NodeBridges, NodeNat, ReplyHook, ReturnPath};
+use swarm_nft::mesh::{Ingress, NodeBridges, NodeNat, ReplyHook, ReturnPath, TaskAddresses};
 use swarm_nft::{Backend, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces};
@@ -69,6 +69,13 @@ fn bridges(node: u32) -> NodeBridges {
     NodeBridges { ingress: Some("ingress".to_owned()), index: node, ..NodeBridges::default() }
 }
 
+/// The interface `ing0` of a task. Its index and its MAC address only matter for detours.
+pub(crate) fn ingress(addresses: [IpAddr; 2]) -> Ingress {
+    let interface = "ing0".to_owned();
+    let addresses = addresses.into();
+    Ingress { interface, index: 2, mac: [2; 6], addresses, proxy: None, hook: ReplyHook::Egress }
+}
+
 impl Mesh {
     /// Publishes port 8080 with these tasks (0, 1) as backends. `None` without namespaces.
     fn new(backends: &[u8]) -> Result<Option<Self>> {
@@ -84,8 +91,13 @@ impl Mesh {
         let tasks = [create_task(&nodes, 0)?, create_task(&nodes, 1)?];
         let mut return_paths = [ReturnPath::open(tasks[0].fd())?, ReturnPath::open(tasks[1].fd())?];
         let outbound_addresses: [IpAddr; 2] = ["172.30.0.2".parse()?, "fd30::2".parse()?];
-        for return_path in &mut return_paths {
-            return_path.install("ing0", &outbound_addresses, None, ReplyHook::Egress)?;
+        let addresses = TaskAddresses {
+            all: outbound_addresses.into(),
+            outer: outbound_addresses.into(),
+            ..TaskAddresses::default()
+        };
+        for (return_path, number) in return_paths.iter_mut().zip(0..) {
+            return_path.install(Some(&ingress([task_v4(number), task_v6(number)])), &addresses)?;
         }
         // The numbers are seeds, which determine the order of the backends.
         let mut nats = [NodeNat::open(nodes[0].fd(), 1)?, NodeNat::open(nodes[1].fd(), 2)?];

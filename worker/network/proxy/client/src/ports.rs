@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::Table;
+use crate::{Keys, Table};
 
 /// Length of the listen queue. The kernel lowers it to `net.core.somaxconn`.
 const BACKLOG: i32 = 8192;
@@ -37,9 +37,16 @@ impl Ports {
 
     /// Binds the ports of the table that are not bound yet, and closes all others. Port 0 means
     /// disabled. Continues after a failure, and returns the last error.
-    pub(crate) fn bind(&mut self, table: &Table) -> Result<(), String> {
-        let wanted = [table.http_port, table.https_port];
+    ///
+    /// After a boot, a port stays closed until the `keys` arrive, unless it can serve a route without
+    /// them. A client with several addresses then takes the next one.
+    pub(crate) fn bind(&mut self, table: &Table, keys: Option<&Keys>) -> Result<(), String> {
+        let mut wanted = vec![table.http_port, table.https_port];
         self.sockets.retain(|port, _| wanted.contains(port));
+        if keys.is_none() {
+            let can_serve = table.routes().any(|route| !route.needs_keys());
+            wanted.truncate(usize::from(can_serve));
+        }
         let already_logged = std::mem::take(&mut self.taken);
         let mut result = Ok(());
         for port in wanted {

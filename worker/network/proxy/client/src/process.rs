@@ -75,7 +75,7 @@ impl Process {
         let request = Request { wants_handover: true, ..Request::default() };
         let (response, listeners) = self.request(request, &[]).await?;
         ports.adopt(listeners);
-        self.sent.keys = response.keys.map(Arc::new);
+        self.sent.keys = response.keys.filter(|keys| *keys != Keys::default()).map(Arc::new);
         Ok(self.sent.keys.clone())
     }
 

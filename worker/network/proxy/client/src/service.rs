@@ -182,7 +182,8 @@ impl Service {
             Some(_) => self.inherited_keys = None,
             None => desired.keys.clone_from(&self.inherited_keys),
         }
-        let bind_result = self.ports.bind(table); // After a failure, the other port is served.
+        // After a failure, the other port is served.
+        let bind_result = self.ports.bind(table, desired.keys.as_deref());
         self.start_if_due(&desired).await;
         let Some(process) = &mut self.process else {
             let reason = self.start_error.as_deref().unwrap_or("it ended early");

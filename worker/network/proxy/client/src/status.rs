@@ -91,6 +91,7 @@ pub enum FailureKind {
     Timeout = 6,
     // The number 7 is reserved.
     MissingPasswords = 8,
+    ExpectsTls = 9,
 }
 
 impl RouteCounts {

@@ -102,9 +102,24 @@ pub struct Route {
     /// Whether only the visitors in `allow` reach a task, and all others get 503.
     #[prost(bool, tag = "14")]
     pub is_in_maintenance: bool,
+    /// Whether the tasks speak TLS.
+    #[prost(bool, tag = "15")]
+    pub https: bool,
+}
+
+impl Table {
+    pub fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.services.iter().flat_map(|service| &service.routes)
+    }
 }
 
 impl Route {
+    /// Whether it can only be served with the [`crate::Keys`] from the managers.
+    #[must_use]
+    pub fn needs_keys(&self) -> bool {
+        self.tls || self.passwords.is_some()
+    }
+
     /// Whether it keeps some visitors from the tasks.
     #[must_use]
     pub fn is_guarded(&self) -> bool {

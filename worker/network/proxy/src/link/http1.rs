@@ -6,7 +6,7 @@
 
 mod request;
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -14,11 +14,13 @@ use bytes::{Bytes, BytesMut};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use hyper::body::Frame;
+use tokio::io::AsyncWrite as _;
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
 use self::request::Sender;
 use super::response::{self, Decoder};
+use super::stream::Stream;
 use super::{BUFFER_BYTES_MAX, Error};
 use crate::threads;
 use crate::upload::Upload;
@@ -29,7 +31,7 @@ const FIRST_BUFFER_BYTES: usize = 32 << 10;
 const READ_BYTES_MIN: usize = 4 << 10;
 
 pub(super) struct Connection {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     sender: Sender,
     /// The received bytes that were not yet decoded.
     input: Bytes,
@@ -40,12 +42,14 @@ pub(super) struct Connection {
     pub(super) body: Decoder,
     /// Whether the last response allows a further request.
     keeps_alive: bool,
+    /// Whether the last response has a status of success, so that the task still reads the upload.
+    is_accepted: bool,
     /// An error in the body, which is reported once the client has got the bytes before it.
     postponed_error: Option<Error>,
 }
 
 impl Connection {
-    pub(super) fn new(stream: TcpStream) -> Self {
+    pub(super) fn new(stream: Stream) -> Self {
         Self {
             stream,
             sender: Sender::default(),
@@ -55,25 +59,35 @@ impl Connection {
             method: Method::GET,
             body: Decoder::Complete,
             keeps_alive: false,
+            is_accepted: false,
             postponed_error: None,
         }
     }
 
     pub(super) fn register_again(self) -> io::Result<Self> {
-        Ok(Self { stream: TcpStream::from_std(self.stream.into_std()?)?, ..self })
+        let Stream::Plain(socket) = self.stream else { return Ok(self) };
+        Ok(Self { stream: Stream::Plain(TcpStream::from_std(socket.into_std()?)?), ..self })
     }
 
-    /// Bytes after the end of a response would be taken for the response to another visitor. The
-    /// read only makes a system call if the kernel has reported something.
+    /// Bytes after the end of a response would be taken for the response to another visitor.
     pub(super) fn is_reusable(&self) -> bool {
         self.keeps_alive
             && self.body.is_complete()
             && self.sender.is_complete()
             && self.input.is_empty()
-            && self
-                .stream
-                .try_read(&mut [0])
-                .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+            && self.stream.is_quiet()
+    }
+
+    pub(super) fn has_accepted_upload(&self) -> bool {
+        self.is_accepted && self.body.is_complete() && self.sender.is_sending()
+    }
+
+    /// Completes when the whole request has left, or when the task has closed the connection.
+    pub(super) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let sent = self.sender.poll_send(cx, &mut self.stream)?;
+        // TLS can hold bytes back. If they cannot be sent, the reading decides about the result.
+        ready!(Pin::new(&mut self.stream).poll_flush(cx)).unwrap_or_default();
+        sent.map(Ok)
     }
 
     pub(super) fn begin(&mut self, head: &Parts, body: Upload) {
@@ -87,7 +101,7 @@ impl Connection {
         self.sender.take_unsent()
     }
 
-    pub(super) fn upgraded(&mut self) -> (Bytes, &mut TcpStream) {
+    pub(super) fn upgraded(&mut self) -> (Bytes, &mut Stream) {
         (std::mem::take(&mut self.input), &mut self.stream)
     }
 
@@ -106,6 +120,7 @@ impl Connection {
                 _ => {
                     self.body = head.body;
                     self.keeps_alive = head.keeps_alive;
+                    self.is_accepted = head.response.status().is_success();
                     return Poll::Ready(Ok(head.response));
                 }
             }
@@ -147,7 +162,7 @@ impl Connection {
 
     /// Sends what it can, and appends received bytes to the input. Returns their number.
     fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, Error>> {
-        if let Poll::Ready(Err(error)) = self.sender.poll_send(cx, &mut self.stream) {
+        if let Poll::Ready(Err(error)) = self.poll_send(cx) {
             return Poll::Ready(Err(error));
         }
         ready!(self.stream.poll_read_ready(cx))?; // A waiting request needs no buffer yet.

@@ -132,10 +132,14 @@ fn keeps_alive(response: &Response<()>) -> bool {
     // A server that announces both may end its response at another place than the proxy.
     let is_ambiguous =
         fields.contains_key(TRANSFER_ENCODING) && fields.contains_key(CONTENT_LENGTH);
+    // The body that some servers send with a 204 can arrive when the next request has begun.
+    let has_forbidden_body = response.status() == StatusCode::NO_CONTENT
+        && (fields.contains_key(TRANSFER_ENCODING)
+            || fields.get(CONTENT_LENGTH).is_some_and(|length| length != "0"));
     let is_default = response.version() == Version::HTTP_11;
     (is_default || headers::has_element(fields, &CONNECTION, b"keep-alive"))
         && !headers::closes_connection(fields)
-        && !is_ambiguous
+        && !(is_ambiguous || has_forbidden_body)
         && response.status() != StatusCode::SWITCHING_PROTOCOLS
 }
 
@@ -252,6 +256,7 @@ mod tests {
             ("1.1 200 OK|content-length: 0|connection: a, Close", Ok((Complete, false))),
             ("1.1 200 OK", Ok((UntilClose, false))),
             ("1.1 304 Not Modified|content-length: 2", Ok((Complete, true))),
+            ("1.1 204 No Content|content-length: 2", Ok((Complete, false))),
             ("1.1 101 Switching Protocols", Ok((Complete, false))),
             ("1.0 200 OK|content-length: 2", Ok((Length(2), false))),
             ("1.0 200 OK|content-length: 2|connection: keep-alive", Ok((Length(2), true))),

@@ -102,3 +102,61 @@ async fn route_for_challenges_overrides_the_answer_of_the_proxy() {
     // Without a task, the proxy answers with the token and the test node's thumbprint, `print`.
     assert_has(&get(target, "").await, "\na.print");
 }
+
+#[tokio::test]
+async fn server_with_one_thread_gets_each_request_and_a_whole_upload() {
+    let mut node = node!();
+    let listener = TcpListener::bind("127.0.1.1:9").await.unwrap();
+    node.change(|service| service.routes[0].port = 9).await;
+    let answer = "HTTP/1.1 200 OK\ncontent-length: 3\n\nend";
+    let mut client = send("GET / HTTP/1.1\nhost: a.test\n\n").await;
+    let mut first = listener.accept().await.unwrap().0;
+    read_until(&mut first, "\r\n\r\n").await;
+    write(&mut first, answer).await;
+    read_until(&mut client, "end").await;
+
+    // The server only accepts the connection of the upload when the idle one has ended.
+    write(&mut client, "PUT / HTTP/1.1\nhost: a.test\ncontent-length: 9\n\nearly").await;
+    let mut second = match read_until(&mut first, "early").await.as_str() {
+        "" => listener.accept().await.unwrap().0,
+        _ => first,
+    };
+    write(&mut second, answer).await;
+    assert_has(&read_until(&mut client, "end").await, "1.1 200");
+    write(&mut client, "late").await;
+    assert_has(&read_until(&mut second, "late").await, "late");
+}
+
+#[tokio::test]
+async fn route_reaches_a_task_with_tls_or_names_the_option() {
+    let mut node = node!();
+    // The proxy's own port for HTTPS serves as the task.
+    node.change(|service| service.routes[0].port = 443).await;
+    assert_has(&get("/", "").await, "needs the option protocol=https");
+    let mut inner = service("s.test", "/inner", 1);
+    inner.routes[0] =
+        proxy_client::Route { port: 443, https: true, strip: true, ..inner.routes[0].clone() };
+    node.table.services.push(inner);
+    node.apply().await;
+    for _ in 0..3 {
+        let mut client = node.handshake(&rustls::version::TLS13, |_| {}, b"").await.unwrap();
+        let request = "PUT /inner/x HTTP/1.1\r\nhost: s.test\r\ncontent-length: 2\r\n\r\nhi";
+        client.write_all(request.as_bytes()).await.unwrap();
+        assert_has(&read_until(&mut client, "bytes").await, " 2 bytes");
+    }
+}
+
+#[tokio::test]
+async fn port_refuses_connections_until_the_keys_have_arrived() {
+    let mut node = node!();
+    node.proxy.set_table(None).await.unwrap();
+    node.restart_daemon(crate::node::PROGRAM).await;
+    node.apply().await;
+    assert!(TcpStream::connect("127.0.0.1:443").await.is_err());
+    assert_has(&get("/", "").await, "1.1 200");
+    assert_has(&get("/.well-known/swarm-health", "").await, "1.1 503");
+    node.proxy.set_keys(node.keys.clone()).await;
+    node.apply().await;
+    node.tls_handshake(&rustls::version::TLS13).await.unwrap();
+    assert_has(&get("/.well-known/swarm-health", "").await, "1.1 200");
+}

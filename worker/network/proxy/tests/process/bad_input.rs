@@ -131,6 +131,9 @@ async fn broken_tasks_cause_gateway_errors() {
         read_until(&mut stream, "\r\n\r\n").await;
         write(&mut stream, text).await;
     };
+    // After one valid answer, the proxy no longer asks whether the port expects TLS.
+    let valid = answer("HTTP/1.1 204 OK\nconnection: close\n\n");
+    assert_has(&tokio::join!(get("/", ""), valid).0, "1.1 204");
     for text in [
         "",
         "garbage\n\n",

@@ -16,11 +16,11 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::{Body, Frame};
 use tokio::io::AsyncWrite;
-use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use tokio_util::io::poll_write_buf;
 
 use crate::link::Error;
+use crate::link::stream::Stream;
 use crate::upload::Upload;
 use crate::{headers, threads};
 
@@ -105,6 +105,12 @@ impl Sender {
         self.body.is_none() && self.is_flushed()
     }
 
+    /// Whether more of the body is on its way. A client that awaits consent sends none.
+    pub(super) fn is_sending(&self) -> bool {
+        let awaits_consent = self.body.as_ref().is_some_and(|body| body.consent_deadline.is_some());
+        !(self.is_complete() || self.is_broken || awaits_consent)
+    }
+
     fn is_flushed(&self) -> bool {
         self.prefix.is_empty() && self.data.is_empty() && self.suffix.is_empty()
     }
@@ -117,7 +123,7 @@ impl Sender {
     pub(super) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
-        stream: &mut TcpStream,
+        stream: &mut Stream,
     ) -> Poll<Result<(), Error>> {
         while !self.is_complete() && !self.is_broken {
             let needs_data = self.data.is_empty() && self.suffix.is_empty();
@@ -138,11 +144,7 @@ impl Sender {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_write(
-        &mut self,
-        cx: &mut Context<'_>,
-        stream: &mut TcpStream,
-    ) -> Poll<io::Result<usize>> {
+    fn poll_write(&mut self, cx: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<usize>> {
         if self.data.is_empty() && self.suffix.is_empty() {
             // For one slice, `send` takes a shorter path through the kernel than `writev`.
             let count = ready!(Pin::new(stream).poll_write(cx, &self.prefix))?;

@@ -178,7 +178,7 @@ impl Backups for BackupService {
         request: Request<ReportRequest>,
     ) -> Result<Response<ReportResponse>, Status> {
         let node = transport::authorize::node(&request)?.node_id;
-        let ReportRequest { results, leases, tests } = request.into_inner();
+        let ReportRequest { results, leases, tests, logs } = request.into_inner();
         let api = self
             .environment()?
             .control
@@ -188,6 +188,7 @@ impl Backups for BackupService {
             .report_backups(node, &decoded(results)?, &decoded(leases)?)
             .await
             .map_err(status::of)?;
+        api.report_logs(node, &decoded(logs)?).await.map_err(status::of)?;
         api.report_restore_tests(node, &decoded(tests)?).await.map_err(status::of)?;
         Ok(Response::new(ReportResponse {
             renewed: renewed.iter().map(ToString::to_string).collect(),

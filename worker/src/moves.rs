@@ -14,6 +14,7 @@
 //! switch to the new copy or to cancel, and each node settles: it applies that to its volumes. An
 //! interrupted stream fails the move. Both nodes then wait for the decision, without a time limit.
 
+mod relay;
 mod restore;
 mod source;
 mod target;
@@ -54,6 +55,8 @@ pub struct VolumeMoves {
     restic: Option<Restic>,
     notices: watch::Receiver<Option<NodeNotice>>,
     peers: Arc<dyn PeerDialer>,
+    /// The connections of receivers to databases. Each ends with its request.
+    relays: tokio_util::task::TaskTracker,
 }
 
 impl VolumeMoves {
@@ -71,6 +74,7 @@ impl VolumeMoves {
             restic: engine.restic.clone(),
             notices,
             peers,
+            relays: tokio_util::task::TaskTracker::new(),
         }
     }
 

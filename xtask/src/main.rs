@@ -61,7 +61,8 @@ Usage: cargo xtask COMMAND
                     --nodes N      Number of nodes, three of which start as managers [default: 5]
                     --faults LIST  Only these faults, such as power-loss,partition, or none. With
                                    failover, a database with a backup loses its node for minutes.
-                                   With postgres-cluster, that example gets the faults.
+                                   With postgres-cluster, that example gets the faults,
+                                   and with postgres-log a single PostgreSQL.
                     --steps LIST   Only these steps of the schedule, such as 0-4,7
                     --shrink       After a failure, drop steps while it still fails
                     --check DIR    Only check the history of an earlier run again

@@ -2,7 +2,7 @@
 
 use control_api::{ControlApi, Error, RestoreEffects, RestoreService, Restoring};
 use proto::control as wire;
-use types::backup::{Origin, RestoreKind};
+use types::backup::{Origin, Replay, RestoreKind};
 
 use crate::convert::malformed;
 use crate::volume_move::unless_empty;
@@ -60,6 +60,9 @@ pub(crate) async fn restore(
         kind,
         repeats_migrations: request.repeats_migrations,
         paths: &request.paths,
+        replay: request
+            .follows_log
+            .then(|| Replay { time: types::Timestamp(request.time), ..Replay::default() }),
     };
     let respond = |RestoreEffects { node, paths, other_services }| wire::RestoreServiceResponse {
         node,

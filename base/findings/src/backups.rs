@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::convert::ServiceView;
 use syntax::human;
-use types::backup::{BackupList, BackupView, DAY, SWARM_RECORD, SavedPath};
+use types::backup::{BackupList, BackupView, DAY, LOG_DELAY_MAX, SWARM_RECORD, SavedPath};
 use types::finding::{Check, Finding};
 use types::service::labels::{BACKUP, UNSAVED};
 use types::{Node, Timestamp};
@@ -30,6 +30,7 @@ pub(crate) fn findings(
         let of_view = [
             unrestorable(view),
             missed(view, now),
+            late_log(view, now),
             upkeep(view, now),
             withheld_failover(view),
             past_failover(view, nodes, now),
@@ -132,6 +133,28 @@ fn missed(view: &BackupView, now: Timestamp) -> Option<Finding> {
         format!("its backup is late, and {last}: {cause}").trim_end_matches(": "),
         remedy,
     ))
+}
+
+fn late_log(view: &BackupView, now: Timestamp) -> Option<Finding> {
+    let log = view.record.log.as_ref().filter(|_| view.is_running && view.record.has_snapshot())?;
+    let error = &log.report.error;
+    let problem = if log.is_current() {
+        // The repository has not got the last upload.
+        (!error.is_empty() && now.since(log.report.saved_until) > 5 * LOG_DELAY_MAX)
+            .then(|| format!("only node {} has the end of its log: {error}", view.log_node))?
+    } else {
+        let cause = if error.is_empty() { "it waits for a snapshot" } else { error };
+        (now.since(log.behind_since) > LOG_DELAY_MAX).then(|| {
+            format!(
+                "its log on node {} is behind, so a restore would lack commits: {cause}",
+                view.log_node
+            )
+        })?
+    };
+    let remedy = format!(
+        "remove the cause, or keep only the snapshots with the label `{BACKUP}: every=1h,log=off`"
+    );
+    Some(Finding::warning(Check::Backup, problem, remedy))
 }
 
 fn command(verb: &str, view: &BackupView) -> String {

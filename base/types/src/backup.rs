@@ -6,6 +6,7 @@
 //! keeps the schedule by itself, and returns a [`BackupResult`].
 
 mod health;
+mod log;
 mod paths;
 mod repository;
 mod retention;
@@ -16,6 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use health::{Health, RestoreTest, TEST_PERIOD, TestFailure, TestOrder, TestResult};
+pub use log::{
+    Database, LOG_DELAY_MAX, LogOrder, LogPosition, LogRecord, LogReport, LogSource, Replay,
+    snapshot_for,
+};
 pub use paths::{PathRefusal, SavedPath, bound_paths, overlap};
 pub use repository::{IMAGE_DEFAULT, Repository, SWARM_REPOSITORY};
 pub use retention::Retention;
@@ -111,6 +116,8 @@ pub struct BackupRecord {
     pub absence: Option<Absence>,
     /// The last failover, as long as users should hear of it.
     pub failover: Option<Failover>,
+    /// Only PostgreSQL has one.
+    pub log: Option<LogRecord>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -238,6 +245,8 @@ pub struct BackupResult {
     pub disk_bytes_max: u64,
     /// The absolute paths and the waiting volumes, as the last attempt has found them.
     pub paths: Vec<SavedPath>,
+    /// See [`Snapshot::log`].
+    pub log: LogPosition,
 }
 
 /// The answer to a [`BackupOrder`], from which it has the first three fields.
@@ -306,6 +315,8 @@ pub struct Restore {
     pub paths: BTreeSet<String>,
     /// Set in a return of a stack's data. With entries of a trash, there is no subject.
     pub stack_return: Option<crate::deployment::ReturnOrder>,
+    /// `None` for the snapshot alone.
+    pub replay: Option<Replay>,
 }
 
 impl Restore {
@@ -382,4 +393,20 @@ pub struct BackupView {
     pub lacks_lease: bool,
     /// The hostname of the node of the last restore test.
     pub test_node: String,
+    /// The hostname of the node that receives the log.
+    pub log_node: String,
+}
+
+impl BackupView {
+    /// The state of the log for lists; empty without one.
+    #[must_use]
+    pub fn log_state(&self) -> String {
+        match &self.record.log {
+            None => String::new(),
+            Some(log) if log.is_current() => format!("current, on {}", self.log_node),
+            Some(_) if !self.is_running => "ended".to_owned(),
+            Some(log) if log.report.error.is_empty() => "starting".to_owned(),
+            Some(log) => format!("behind: {}", log.report.error),
+        }
+    }
 }

@@ -59,6 +59,8 @@ pub struct RestoreService<'a> {
     pub repeats_migrations: bool,
     /// The absolute paths that are restored too.
     pub paths: &'a [String],
+    /// See [`RestoreRequest::replay`].
+    pub replay: Option<types::backup::Replay>,
 }
 
 /// The effects of a restore, about which a client can ask its user.
@@ -294,7 +296,8 @@ impl ControlApi {
     }
 
     fn plan_restore(&self, request: RestoreService<'_>, id: u64) -> Result<VolumeMove, Error> {
-        let RestoreService { snapshot, origin, kind, repeats_migrations, paths, .. } = request;
+        let RestoreService { snapshot, origin, kind, repeats_migrations, paths, replay, .. } =
+            request;
         origin.map(check_origin).transpose()?;
         if snapshot.len() > SNAPSHOT_ID_LEN
             || !snapshot.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -310,8 +313,16 @@ impl ControlApi {
         let slot = select_slot(&state, service, request.slot)?;
         let subject = Subject { service: Some(service.id), slot };
         let to = self.optional_node(request.to)?;
-        let restore =
-            RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations, paths };
+        let restore = RestoreRequest {
+            subject,
+            snapshot,
+            origin,
+            to,
+            kind,
+            repeats_migrations,
+            paths,
+            replay,
+        };
         scheduler::plan_restore(&state, &restore, id, self.system.now()).map_err(|problem| {
             Error::Precondition(format!("cannot restore {}.{slot}: {problem}", service.spec.name))
         })

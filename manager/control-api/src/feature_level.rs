@@ -16,6 +16,7 @@ fn is_new(object: &Object) -> bool {
     if let Object::Service(service) = object {
         let routes = service.spec.routes();
         return service.is_turned_off
+            || service.spec.backup().is_some_and(|settings| settings.omits_log)
             || routes.iter().any(|route| {
                 route.exemptions.auth
                     || route.exemptions.allow

@@ -50,13 +50,18 @@ impl Leadership {
             return Some(response);
         }
         let other_image = request.other_image.parse::<Reference>().ok();
+        let database = scheduler::logs::services_on(&state, node).find(|service| {
+            let own = service.spec.task.container.image.reference();
+            other_image.is_some() && own.map(|name| name.clone().with_default_tag()) == other_image
+        });
         let image = match &other_image {
             None => task?.spec.container.image.reference()?,
-            Some(other) if is_needed(&state, node, task, other) => other,
+            Some(other) if database.is_some() || is_needed(&state, node, task, other) => other,
             // The node can still try the registry without a login.
             Some(_) => return Some(response),
         };
-        let service = task.and_then(|task| state.service(task.service_id)).map(AsRef::as_ref);
+        let service =
+            task.and_then(|task| state.service(task.service_id)).map(AsRef::as_ref).or(database);
         let add_logins = |response: &mut wire::ImageSource, seal_key| {
             let logins = state.logins(service, image);
             let sealed =
@@ -197,6 +202,7 @@ fn is_needed(state: &State, node: NodeId, task: Option<&Task>, image: &Reference
     let mut moves = state.volume_moves().iter();
     let runs_restic = moves.any(|moving| moving.to == node && moving.sender().is_none())
         || !scheduler::backups::orders(state, node).is_empty()
+        || !scheduler::logs::orders(state, node).is_empty()
         || !scheduler::restore_tests::orders(state, node).is_empty();
     runs_restic && state.backups().is_some_and(|backups| is_image(&backups.image))
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
 use types::backup::{
-    Absence, BackupRecord, BackupSettings, Backups, DAY, Failover, RestoreKind, SWARM_RECORD,
-    Subject,
+    Absence, BackupRecord, BackupSettings, Backups, DAY, Failover, Replay, RestoreKind,
+    SWARM_RECORD, Subject,
 };
 use types::volume::old_copy_name;
 use types::volume_move::{MovePhase, VolumeMove};
@@ -27,7 +27,7 @@ use volumes::{Volumes, fixed_name, saved_mounts};
 
 use crate::backups::{excludes_all, is_ready, latest_task, services_with_default, stopped_source};
 use crate::moves::{RestoreRequest, plan_restore};
-use crate::restore_tests;
+use crate::{logs, restore_tests};
 
 /// Added to a lease, for clocks that run at different speeds and for the kill itself.
 const LEASE_MARGIN: Duration = Duration::from_secs(30);
@@ -76,6 +76,7 @@ impl Planner for BackupWatch {
         let model = Volumes::new(state);
         let mut failover = None;
         for record in &mut records {
+            logs::advance(state, record, context.now);
             restore_tests::advance(state, backups, record, context.now, context.ids);
             if record.test.due_at > context.now {
                 plan.wake_at_latest(record.test.due_at);
@@ -93,6 +94,7 @@ impl Planner for BackupWatch {
                     repeats_migrations: true,
                     // Nothing can stop the other users of a path on a lost node.
                     paths: &[],
+                    replay: Some(Replay::default()),
                 };
                 let id = u128::from_be_bytes(context.ids.bytes()) as u64;
                 // Without a suitable node, the task waits until that changes.
@@ -181,10 +183,16 @@ fn note_of(
     now: Timestamp,
 ) -> Failover {
     let left = moving.volumes.iter().filter(|_| kind == RestoreKind::Failover);
+    let history = record.result.log.history;
+    let log =
+        record.log.as_ref().filter(|log| history != 0 && log.report.position.history == history);
     Failover {
         move_id: moving.id,
         node: moving.from,
-        saved_at: record.result.saved_at,
+        saved_at: record
+            .result
+            .saved_at
+            .max(log.map(|log| log.report.saved_until).unwrap_or_default()),
         lost_at: now,
         old_copies: left.map(|name| old_copy_name(name, moving.id)).collect(),
     }
@@ -318,6 +326,7 @@ fn records_of_removed_services(
         expected_since: Timestamp::default(),
         is_late: false,
         lease: None,
+        log: None,
         ..record.clone()
     };
     let mut records: Vec<_> = left.map(stopped).collect();

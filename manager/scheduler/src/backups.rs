@@ -21,7 +21,7 @@ pub(crate) use self::unnamed::services_with_default;
 pub use self::unnamed::unnamed_data;
 
 /// A failover needs all volumes. Otherwise, the label of the service can leave some out.
-fn saved_volumes(state: &State, task: &Task) -> BTreeSet<String> {
+pub(crate) fn saved_volumes(state: &State, task: &Task) -> BTreeSet<String> {
     let spec = state.service(task.service_id).map(|service| &service.spec);
     let selective = spec.filter(|spec| spec.backup().is_none_or(|own| own.failover.is_zero()));
     let names = saved_mounts(&task.spec).filter_map(|mount| fixed_name(mount, task));
@@ -52,7 +52,7 @@ pub fn is_current(state: &State, task: &Task) -> bool {
     task.is_runnable() && !is_evicted(state, task)
 }
 
-fn running_task(state: &State, subject: Subject) -> Option<&Task> {
+pub(crate) fn running_task(state: &State, subject: Subject) -> Option<&Task> {
     latest_task(state, subject, |task| {
         task.status.state == TaskState::Running && is_current(state, task)
     })
@@ -137,6 +137,8 @@ pub fn views(state: &State) -> Vec<BackupView> {
         let mut view =
             BackupView { record: record.clone(), is_running: true, ..BackupView::default() };
         view.test_node = record.test.node.map(|id| hostname(state, id)).unwrap_or_default();
+        let receiver = record.log.as_ref().and_then(|log| log.receiver);
+        view.log_node = receiver.map(|id| hostname(state, id)).unwrap_or_default();
         // `backup run` fails on this error, and a damaged repository must not count as a success.
         let result = &mut view.record.result;
         if result.error.is_empty() && result.health.damage.is_some() {

@@ -16,6 +16,7 @@ mod failures;
 mod filter;
 mod groups;
 mod load;
+pub mod logs;
 mod memory;
 mod moves;
 mod neighbors;

@@ -76,6 +76,10 @@ pub fn orders(state: &State, node: NodeId) -> Vec<TestOrder> {
             due_at: record.test.due_at,
             counter: record.result.counter,
             repository: store::backups::repository(&state.backup_destination()?, &name),
+            database: record
+                .log
+                .as_ref()
+                .and_then(|_| crate::logs::next_database(state, record.subject)),
         })
     };
     records.filter(|record| record.test.running_on == Some(node)).filter_map(to_order).collect()

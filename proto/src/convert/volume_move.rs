@@ -16,9 +16,9 @@ messages! {
         id, volumes, from, to, phase, pending, tasks, error, changed_at, restore,
     }
     default MoveReport = objects::MoveReport {
-        id, step, copied_bytes, total_bytes, error, snapshot, snapshot_time,
+        id, step, copied_bytes, total_bytes, error, snapshot, snapshot_time, last_commit,
     }
     required MoveOrder = dispatcher::MoveOrder {
-        id, volumes, from, to, phase, addr, restore, repository,
+        id, volumes, from, to, phase, addr, restore, repository, database, awaits_log,
     }
 }

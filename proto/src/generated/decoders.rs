@@ -208,4 +208,5 @@
     ("/swarm.raft.v1.Raft/Health", is_valid::<packages::swarm::raft::v1::HealthRequest>),
     ("/swarm.raft.v1.Raft/NotifyRemoved", is_valid::<packages::swarm::raft::v1::NotifyRemovedRequest>),
     ("/swarm.volumes.v1.VolumeTransfer/ReadVolumes", is_valid::<packages::swarm::volumes::v1::ReadVolumesRequest>),
+    ("/swarm.volumes.v1.VolumeTransfer/RelayLog", is_valid::<packages::swarm::volumes::v1::RelayLogRequest>),
 ]

@@ -266,4 +266,5 @@ pub mod raft {
 pub mod volume_transfer {
     use crate::{packages::*, rpc::Rpc};
     pub const READ_VOLUMES: Rpc<swarm::volumes::v1::ReadVolumesRequest> = Rpc::new("/swarm.volumes.v1.VolumeTransfer/ReadVolumes");
+    pub const RELAY_LOG: Rpc<swarm::volumes::v1::RelayLogRequest> = Rpc::new("/swarm.volumes.v1.VolumeTransfer/RelayLog");
 }

@@ -59,6 +59,10 @@ pub struct Snapshot {
     pub release: ::core::option::Option<super::super::objects::v1::BackupRelease>,
     #[prost(message, repeated, tag = "14")]
     pub paths: ::prost::alloc::vec::Vec<super::super::objects::v1::SavedPath>,
+    #[prost(message, optional, tag = "15")]
+    pub log: ::core::option::Option<super::super::objects::v1::LogPosition>,
+    #[prost(uint64, tag = "16")]
+    pub log_until: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSwarmRequest {
@@ -87,6 +91,8 @@ pub struct ReportRequest {
     pub leases: ::prost::alloc::vec::Vec<super::super::objects::v1::Lease>,
     #[prost(message, repeated, tag = "3")]
     pub tests: ::prost::alloc::vec::Vec<RestoreTestResult>,
+    #[prost(message, repeated, tag = "4")]
+    pub logs: ::prost::alloc::vec::Vec<super::super::objects::v1::LogReport>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SlotResult {

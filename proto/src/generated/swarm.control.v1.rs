@@ -504,6 +504,8 @@ pub struct BackupView {
     pub lacks_lease: bool,
     #[prost(string, tag = "7")]
     pub test_node: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub log_node: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RunBackupRequest {
@@ -551,6 +553,11 @@ pub struct RestoreServiceRequest {
     /// Start nothing, and return `paths`, `node` and `other_services`.
     #[prost(bool, tag = "10")]
     pub is_preview: bool,
+    /// Whether the log of PostgreSQL continues the snapshot. Without a `time`, that only happens if the data is lost.
+    #[prost(bool, tag = "11")]
+    pub follows_log: bool,
+    #[prost(uint64, tag = "12")]
+    pub time: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreServiceResponse {

@@ -753,6 +753,8 @@ pub struct NodeNotice {
     /// The machine must reboot if this is its boot ID.
     #[prost(string, tag = "261")]
     pub ending_boot_id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "262")]
+    pub logs: ::prost::alloc::vec::Vec<LogOrder>,
 }
 /// Mirrors `base/types/src/volume/owner.rs`, which describes the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -799,7 +801,7 @@ pub struct BackupOrder {
     #[prost(string, repeated, tag = "14")]
     pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreTestOrder {
     #[prost(message, optional, tag = "1")]
     pub subject: ::core::option::Option<super::super::objects::v1::BackupSubject>,
@@ -809,6 +811,8 @@ pub struct RestoreTestOrder {
     pub counter: u64,
     #[prost(message, optional, tag = "4")]
     pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
+    #[prost(message, optional, tag = "5")]
+    pub database: ::core::option::Option<Database>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSettings {
@@ -822,6 +826,8 @@ pub struct BackupSettings {
     pub failover: u64,
     #[prost(bool, tag = "5")]
     pub is_in_place: bool,
+    #[prost(bool, tag = "6")]
+    pub omits_log: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveOrder {
@@ -844,6 +850,10 @@ pub struct MoveOrder {
     /// Only set for the target of a restore.
     #[prost(message, optional, tag = "8")]
     pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
+    #[prost(message, optional, tag = "9")]
+    pub database: ::core::option::Option<Database>,
+    #[prost(bool, tag = "10")]
+    pub awaits_log: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageCopy {
@@ -923,6 +933,47 @@ pub struct RouteKeys {
     /// The changes continue in the next message of this kind.
     #[prost(bool, tag = "3")]
     pub has_more: bool,
+}
+/// These three mirror the types in `base/types/src/backup/log.rs`, which describes their fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogOrder {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<super::super::objects::v1::BackupSubject>,
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<LogSource>,
+    #[prost(message, optional, tag = "3")]
+    pub repository: ::core::option::Option<super::super::objects::v1::Repository>,
+    #[prost(uint64, tag = "4")]
+    pub set_up_at: u64,
+    #[prost(uint64, tag = "5")]
+    pub every: u64,
+    #[prost(uint64, tag = "6")]
+    pub restore: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogSource {
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub database: ::core::option::Option<Database>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Database {
+    #[prost(string, tag = "1")]
+    pub image: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub directory: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub mounts: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The clients that reach a task through its virtual IP before the task is healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -1342,6 +1342,8 @@ pub struct MoveReport {
     pub snapshot: ::prost::alloc::string::String,
     #[prost(uint64, tag = "7")]
     pub snapshot_time: u64,
+    #[prost(uint64, tag = "8")]
+    pub last_commit: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LostImage {
@@ -2396,6 +2398,8 @@ pub struct BackupRecord {
     pub absence: ::core::option::Option<BackupAbsence>,
     #[prost(message, optional, tag = "11")]
     pub failover: ::core::option::Option<BackupFailover>,
+    #[prost(message, optional, tag = "12")]
+    pub log: ::core::option::Option<LogRecord>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupResult {
@@ -2430,6 +2434,8 @@ pub struct BackupResult {
     pub disk_bytes_max: u64,
     #[prost(message, repeated, tag = "15")]
     pub paths: ::prost::alloc::vec::Vec<SavedPath>,
+    #[prost(message, optional, tag = "16")]
+    pub log: ::core::option::Option<LogPosition>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SavedPath {
@@ -2563,6 +2569,8 @@ pub struct Restore {
     pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "10")]
     pub stack_return: ::core::option::Option<ReturnOrder>,
+    #[prost(message, optional, tag = "11")]
+    pub replay: ::core::option::Option<Replay>,
 }
 /// It mirrors the type in `base/types/src/backup/snapshot.rs`, which describes its fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2607,6 +2615,53 @@ pub struct NodeVolumeOwner {
     pub slots: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "3")]
     pub allows_many_writers: bool,
+}
+/// These four mirror the types in `base/types/src/backup/log.rs`, which describes their fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogPosition {
+    #[prost(uint64, tag = "1")]
+    pub history: u64,
+    #[prost(uint64, tag = "2")]
+    pub piece: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogRecord {
+    #[prost(string, tag = "1")]
+    pub receiver: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    #[prost(string, tag = "3")]
+    pub holder: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub report: ::core::option::Option<LogReport>,
+    #[prost(uint64, tag = "5")]
+    pub behind_since: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogReport {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<BackupSubject>,
+    #[prost(string, tag = "2")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub position: ::core::option::Option<LogPosition>,
+    #[prost(bool, tag = "4")]
+    pub is_receiving: bool,
+    #[prost(uint64, tag = "5")]
+    pub saved_until: u64,
+    #[prost(uint64, tag = "6")]
+    pub saved_for: u64,
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(bool, tag = "8")]
+    pub is_unfit: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Replay {
+    #[prost(uint64, tag = "1")]
+    pub time: u64,
+    #[prost(uint64, tag = "2")]
+    pub reached: u64,
 }
 /// The position of a service in the sequence of its stack's deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -9,6 +9,19 @@ pub struct ReadVolumesResponse {
     #[prost(bytes = "vec", tag = "1")]
     pub chunk: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayLogRequest {
+    /// Only in the first message.
+    #[prost(string, tag = "1")]
+    pub task: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub chunk: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayLogResponse {
+    #[prost(bytes = "vec", tag = "1")]
+    pub chunk: ::prost::alloc::vec::Vec<u8>,
+}
 pub mod volume_transfer_client {
     use super::*;
     use crate::rpc::*;
@@ -22,6 +35,16 @@ pub mod volume_transfer_client {
                 .open(
                     "/swarm.volumes.v1.VolumeTransfer/ReadVolumes",
                     Requests::single(Box::new(request)),
+                )
+        }
+        pub fn relay_log(
+            &self,
+            requests: impl Stream<Item = RelayLogRequest> + Send + 'static,
+        ) -> Opening<RelayLogResponse> {
+            self.0
+                .open(
+                    "/swarm.volumes.v1.VolumeTransfer/RelayLog",
+                    Requests::stream(requests),
                 )
         }
     }
@@ -40,6 +63,12 @@ pub mod volume_transfer_server {
             &self,
             request: Request<ReadVolumesRequest>,
         ) -> Result<Response<Responses<ReadVolumesResponse>>, Status>;
+        /// Transfers one connection to the PostgreSQL of a task. Returns PERMISSION_DENIED unless the caller is the receiver
+        /// of its log, and ends when that is no longer so, or when the task must stop.
+        async fn relay_log(
+            &self,
+            request: Request<Streaming<RelayLogRequest>>,
+        ) -> Result<Response<Responses<RelayLogResponse>>, Status>;
     }
     pub type VolumeTransferServer = Server<dyn VolumeTransfer>;
     impl VolumeTransferServer {
@@ -53,6 +82,9 @@ pub mod volume_transfer_server {
             match call.path() {
                 "/swarm.volumes.v1.VolumeTransfer/ReadVolumes" => {
                     call.single(self, Self::read_volumes, many)
+                }
+                "/swarm.volumes.v1.VolumeTransfer/RelayLog" => {
+                    call.stream(self, Self::relay_log, many)
                 }
                 _ => Incoming::unimplemented(),
             }

@@ -90,6 +90,7 @@ fn node_roundtrips() {
                 error: "full".into(),
                 snapshot: "5a".into(),
                 snapshot_time: Timestamp(4),
+                last_commit: Timestamp(5),
             }],
             platform: Platform::new("linux", "x86_64"),
             resources: Resources {
@@ -219,6 +220,7 @@ fn subject() -> Subject {
 
 fn restore() -> Restore {
     Restore {
+        replay: Some(types::backup::Replay { time: Timestamp(6), reached: Timestamp(5) }),
         subject: subject(),
         service_name: "shop".into(),
         snapshot: "5a".into(),
@@ -241,6 +243,14 @@ fn restore() -> Restore {
 }
 
 fn backups() -> Backups {
+    let position = types::backup::LogPosition { history: 5, piece: 2 };
+    let log = types::backup::LogRecord {
+        receiver: Some(NodeId::from_number(1)),
+        port: 5432,
+        holder: Some(NodeId::from_number(2)),
+        report: types::backup::LogReport { position, error: "full".into(), ..Default::default() },
+        behind_since: Timestamp(7),
+    };
     let result = BackupResult {
         snapshot: "5a".into(),
         saved_at: Timestamp(1),
@@ -255,6 +265,7 @@ fn backups() -> Backups {
         health: Health { revision: 1, damage: Some("pack".into()), ..Health::default() },
         disk_bytes: 7,
         disk_bytes_max: 8,
+        log: position,
         paths: vec![types::backup::SavedPath {
             path: "/srv".into(),
             bytes: 9,
@@ -271,6 +282,7 @@ fn backups() -> Backups {
         test: RestoreTest { due_at: Timestamp(2), ..RestoreTest::default() },
         absence: Some(Absence { since: Timestamp(3), was_late: true }),
         failover: None,
+        log: Some(log),
         result,
         lease: Some(Lease { task: TaskId::from_number(1), duration: Duration::from_mins(2) }),
     };

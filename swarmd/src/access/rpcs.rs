@@ -66,6 +66,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(image_transfer::GET_LAYER, NODES),
         // Only the target of a move may read its volumes.
         unrecorded(volume_transfer::READ_VOLUMES, NODES),
+        // Only the receiver of a log may reach its database.
+        unrecorded(volume_transfer::RELAY_LOG, NODES),
         unrecorded(node::ANNOUNCE_MANAGERS, MANAGERS),
         unrecorded(raft::APPEND_ENTRIES, MANAGERS),
         unrecorded(raft::VOTE, MANAGERS),

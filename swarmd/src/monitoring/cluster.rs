@@ -151,6 +151,18 @@ const FAMILIES: &[Family] = &[
         },
     ),
     gauge(
+        "swarm_backup_log_behind_seconds",
+        "Time for which the log of a PostgreSQL has not been current",
+        &["name"],
+        |scrape, out| {
+            for record in backup_records(scrape) {
+                let Some(log) = &record.log else { continue };
+                let behind = types::Timestamp::now().since(log.behind_since).as_secs();
+                out.add([&record.name], if log.is_current() { 0 } else { behind });
+            }
+        },
+    ),
+    gauge(
         "swarm_backup_unrestorable",
         "1 if the repository is damaged, or the last restore test has failed",
         &["name"],

@@ -105,6 +105,7 @@ impl NodeActor {
                 restic,
                 notices: self.notices_tx.subscribe(),
                 dialer,
+                peers: Arc::new(peers.clone()),
                 system: System::host(),
             });
             worker.tasks().spawn_endless("backups", backups.run());

@@ -32,6 +32,7 @@ mod growth;
 mod idle;
 mod images;
 mod large;
+mod log;
 mod logs;
 mod members;
 mod memory;
@@ -138,6 +139,8 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "upgrade", peer: None, run: upgrade::rolling_restart },
     Measurement { name: "fleet", peer: None, run: fleet::measure },
     Measurement { name: "backups", peer: None, run: backups::measure },
+    Measurement { name: "log", peer: None, run: log::measure },
+    Measurement { name: "log_uploads", peer: None, run: log::uploads },
 ];
 
 fn main() -> Result<()> {

@@ -166,6 +166,9 @@ const TARGETS: &[Target] = &[
     target("backups.first.overhead", 30.0),
     target("backups.pause.overhead", -80.0), // At most a fifth of restic's time.
     target("backups.restore.difference", 2.0),
+    target("log.lost_node", 100.0),
+    target("log.all_machines", 300.0),
+    target("log.restore.difference", 5.0),
     target("backups.xfs.pause", 0.5),
     target("backups.xfs.space", 5.0),
     target("backups.btrfs.pause", 0.5),

@@ -70,7 +70,7 @@ const CHECKERS: &[(&str, Checker)] = &[
 
 /// The others concern the application and its clients, which a run with failovers lacks.
 const FAILOVER_CHECKERS: [&str; 5] = ["never empty", "volume", "convergence", "secrets", "crashes"];
-/// The checkers of a run with the example `postgres-cluster`, whose containers do not report.
+/// The checkers of a run with PostgreSQL, whose containers do not report.
 const POSTGRES_CHECKERS: [&str; 4] = ["rows", "convergence", "secrets", "crashes"];
 
 /// The checkers of a run with `--days`.
@@ -89,7 +89,7 @@ pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     let applies = |name| {
         (!history.schedule.tests_failover() || FAILOVER_CHECKERS.contains(&name))
-            && (!history.schedule.tests_postgres_cluster() || POSTGRES_CHECKERS.contains(&name))
+            && (!history.schedule.tests_postgres() || POSTGRES_CHECKERS.contains(&name))
     };
     let checkers = if history.year.is_some() { YEAR_CHECKERS } else { CHECKERS };
     for &(checker, find) in checkers.iter().filter(|(name, _)| applies(*name)) {

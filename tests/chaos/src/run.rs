@@ -9,6 +9,7 @@ mod books;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 mod convergence;
+mod database;
 mod deployer;
 mod diary;
 mod end;
@@ -43,7 +44,7 @@ use self::faults::Injector;
 use self::operator::{Duty, Operator};
 use self::wiki::Author;
 use crate::history::{History, Subject};
-use crate::schedule::{FaultKind, Schedule};
+use crate::schedule::{FAILOVER, FaultKind, POSTGRES_CLUSTER, POSTGRES_LOG, Schedule};
 
 pub use self::year::run_year;
 
@@ -56,21 +57,24 @@ pub use self::year::run_year;
 pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
     std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     println!("Starting {} nodes", schedule.nodes);
-    if schedule.tests_postgres_cluster() {
-        // This may download packages, which is impossible in the namespace of the hub.
-        harness::postgres_cluster::base_archive()?;
+    // Downloads are impossible in the namespace of the hub.
+    let execute = match schedule.faults.as_deref() {
+        Some(POSTGRES_CLUSTER) => {
+            harness::postgres_cluster::base_archive().map(|_| postgres::execute)?
+        }
+        Some(POSTGRES_LOG) => database::VERSION.archive().map(|_| database::execute)?,
+        Some(FAILOVER) => failover::execute,
+        _ => execute,
+    };
+    if matches!(schedule.faults.as_deref(), Some(POSTGRES_LOG | FAILOVER)) {
+        Client::Restic
+            .install()
+            .and(Client::Minio.install())
+            .context("restic or MinIO is missing")?;
     } else if is_long(schedule) {
-        // This may download restic, which is impossible in the namespace of the hub.
         Client::DebianRestic.install().context("restic is missing")?;
     }
     let cluster = Cluster::start(schedule)?;
-    let execute = if schedule.tests_failover() {
-        failover::execute
-    } else if schedule.tests_postgres_cluster() {
-        postgres::execute
-    } else {
-        execute
-    };
     let executed = cluster.hub.inside(|| execute(&cluster, schedule));
     finish(&cluster, executed, dir)
 }

@@ -32,11 +32,13 @@ pub struct Schedule {
 pub const FAILOVER: &str = "failover";
 /// The value of `--faults` that replaces the application with the example `postgres-cluster`.
 pub const POSTGRES_CLUSTER: &str = "postgres-cluster";
+/// The value of `--faults` that replaces the application with one PostgreSQL and its log.
+pub const POSTGRES_LOG: &str = "postgres-log";
 
 impl Schedule {
     #[must_use]
-    pub fn tests_postgres_cluster(&self) -> bool {
-        self.faults.as_deref() == Some(POSTGRES_CLUSTER)
+    pub fn tests_postgres(&self) -> bool {
+        matches!(self.faults.as_deref(), Some(POSTGRES_CLUSTER | POSTGRES_LOG))
     }
 
     #[must_use]

@@ -1,7 +1,7 @@
 //! A short story, with a fixed seed.
 
 use harness::cgroup::{Controller, has_controllers};
-use harness::playground::{Playground, postgres_archive};
+use harness::playground::{Playground, Postgres};
 use swarm_chaos::story::{self, Limit};
 
 const SEED: u64 = 1;
@@ -13,7 +13,7 @@ fn swarm_keeps_its_promises_in_a_short_story() {
     if !has_controllers(&[Controller::Memory]) || !Playground::is_testable() {
         return;
     }
-    if let Err(error) = postgres_archive() {
+    if let Err(error) = Postgres::Debian15.archive() {
         harness::missing(&format!("cannot download PostgreSQL: {error}"));
         return;
     }

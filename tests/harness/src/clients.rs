@@ -41,6 +41,8 @@ pub enum Client {
     Dockerd,
     /// A root file system with the PostgreSQL of Debian unstable, as the target of an upgrade.
     NewPostgres,
+    /// PostgreSQL from conda-forge with its libraries, for the directory `/usr/lib/postgresql/18`.
+    CondaPostgres,
     /// An external CA, from Debian.
     Cfssl,
     /// A proxy with which the benchmarks compare ours.
@@ -70,6 +72,8 @@ pub enum Client {
 /// A registry and the package there.
 enum Source {
     CondaForge(&'static str),
+    /// The same with all that it needs, for this directory of an image.
+    CondaPrefix(&'static str, &'static str),
     DebianUnstable(&'static str),
     /// A package of Debian unstable with all that it needs, including the C library.
     DebianSystem(&'static str),
@@ -80,7 +84,7 @@ enum Source {
 impl Client {
     /// The package of the client, and its path in the package's directory; empty for all of it.
     fn source(self) -> (Source, &'static str) {
-        use Source::{CondaForge, DebianSystem, DebianUnstable, Npm, PyPi};
+        use Source::{CondaForge, CondaPrefix, DebianSystem, DebianUnstable, Npm, PyPi};
         match self {
             Self::Cli28 => (CondaForge("docker-cli=28.3.1"), "bin/docker"),
             Self::Cli29 => (CondaForge("docker-cli=29.5.2"), "bin/docker"),
@@ -96,6 +100,7 @@ impl Client {
             }
             Self::Dockerd => (DebianSystem("docker.io"), ""),
             Self::NewPostgres => (DebianSystem("postgresql"), ""),
+            Self::CondaPostgres => (CondaPrefix("postgresql=18", "/usr/lib/postgresql/18"), ""),
             Self::DockerPy => (PyPi("docker==7.2.0"), ""),
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
@@ -158,6 +163,7 @@ pub fn directory() -> Result<PathBuf> {
 impl Source {
     fn package(&self) -> &'static str {
         let (Self::CondaForge(package)
+        | Self::CondaPrefix(package, _)
         | Self::DebianUnstable(package)
         | Self::DebianSystem(package)
         | Self::PyPi(package)
@@ -200,10 +206,14 @@ impl Source {
             Ok(())
         };
         match self {
-            Self::CondaForge(_) => {
-                // These programs only need the C library, so their dependencies are not installed.
-                let arguments = "create -qy --no-deps --override-channels -c conda-forge";
-                let mut create = in_scratch("micromamba", arguments);
+            Self::CondaForge(_) | Self::CondaPrefix(..) => {
+                let mut create =
+                    in_scratch("micromamba", "create -qy --override-channels -c conda-forge");
+                match self {
+                    Self::CondaPrefix(_, prefix) => create.args(["--relocate-prefix", prefix]),
+                    // These programs only need the C library.
+                    _ => create.arg("--no-deps"),
+                };
                 run(create.arg("-r").arg(scratch).arg("-p").arg(destination).arg(package))?;
             }
             Self::PyPi(_) => {

@@ -11,6 +11,7 @@ pub mod calls;
 pub mod cases;
 pub mod clients;
 pub mod dashboard;
+pub mod database;
 pub mod debian;
 pub mod demo;
 pub mod developer_day;

@@ -5,6 +5,7 @@ mod blog;
 mod guestbook;
 pub mod images;
 mod packages;
+mod postgres;
 mod screenshots;
 
 use std::fs;
@@ -15,8 +16,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-pub use self::guestbook::{debian_archive, postgres_archive};
+pub use self::guestbook::debian_archive;
 pub use self::packages::check_packages;
+pub use self::postgres::Postgres;
 use crate::applications::report_failed_download;
 use crate::authority::Authority;
 use crate::clients::Client;
@@ -203,7 +205,7 @@ impl Playground {
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "postgres" {
-            self.registry.add(guestbook::POSTGRES_IMAGE, &postgres_archive()?)?;
+            self.registry.add("library/postgres:15", &Postgres::Debian15.archive()?)?;
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "postgres-cluster" {
@@ -219,10 +221,8 @@ impl Playground {
             return Ok(fs::remove_file(path)?);
         }
         if request.trim() == "guestbook" {
-            let dir = guestbook::directory()?;
-            for (name, archive) in guestbook::IMAGES {
-                self.registry.add(name, &dir.join(archive))?;
-            }
+            self.registry.add("library/python:3", &guestbook::python_archive()?)?;
+            self.registry.add("library/postgres:17", &Postgres::Unstable17.archive()?)?;
             return Ok(fs::remove_file(path)?);
         }
         let (action, machine) =

@@ -33,13 +33,14 @@ macro_rules! files {
 }
 
 /// They are part of the playground, which also runs without the repository.
-const FILES: [(&str, &str); 10] = files!(
+const FILES: [(&str, &str); 11] = files!(
     "compose.yaml",
     "schema.sql",
     "image/Dockerfile",
     "image/check-db",
     "image/haproxy.cfg",
     "image/migrate",
+    "image/patroni",
     "image/patroni.yml",
     "image/start-copy",
     "image/start-db",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proto::ConvertError;
 use proto::dispatcher as wire;
 use types::Node;
-use types::backup::{BackupOrder, Lease, TestOrder};
+use types::backup::{BackupOrder, Lease, LogOrder, TestOrder};
 use types::node::ManagerAddresses;
 use types::reboot::BootId;
 use types::trust::TrustedKey;
@@ -31,6 +31,7 @@ pub struct NodeNotice {
     /// The slots whose volumes this node saves.
     pub backups: Vec<BackupOrder>,
     pub restore_tests: Vec<TestOrder>,
+    pub logs: Vec<LogOrder>,
     /// The leases that this node renews, or ends if their duration is zero.
     pub leases: Vec<Lease>,
     pub volume_owners: Arc<OwnerList>,
@@ -62,6 +63,7 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
                 .into_iter()
                 .map(TryInto::try_into)
                 .collect::<Result<_, _>>()?,
+            logs: notice.logs.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             leases: notice.leases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
             volume_owners: Arc::new(notice.volume_owners.unwrap_or_default().into()),
         })

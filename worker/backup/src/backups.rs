@@ -11,6 +11,7 @@
 //! ```
 
 mod copy;
+mod receiver;
 mod report;
 mod slot;
 
@@ -24,12 +25,13 @@ use failure::chain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, watch};
-use types::backup::{BackupOrder, Subject, TestOrder, TestResult};
+use types::backup::{BackupOrder, Subject, TestFailure, TestOrder, TestResult};
 use types::{ClusterId, NodeId, System, TaskId, Timestamp};
 use volume::VolumeStore;
 use worker_api::ContainerParts;
 
 use self::copy::Copies;
+use self::receiver::Receiver;
 use self::report::{Reporter, Reports};
 use self::slot::Slot;
 use crate::Error;
@@ -52,6 +54,7 @@ pub struct Parts {
     pub restic: Restic,
     pub notices: Notices,
     pub dialer: Arc<dyn ManagerDialer>,
+    pub peers: Arc<dyn image_transfer::PeerDialer>,
     /// The clock of the schedule.
     pub system: System,
 }
@@ -119,7 +122,7 @@ impl Backups {
                 tracing::error!(error = chain(&error), "failed to prepare backups, retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
-            tokio::join!(self.run_slots(), self.run_tests(), self.copies.run());
+            tokio::join!(self.run_slots(), self.run_logs(), self.run_tests(), self.copies.run());
         };
         tokio::join!(reporter.run(), Box::pin(work));
     }
@@ -196,6 +199,54 @@ impl Backups {
         key.subject
     }
 
+    async fn run_logs(&self) {
+        let mut notices = self.parts.notices.clone();
+        while self.read(&mut notices, |_| Some(())).is_none() {
+            changed(&mut notices).await;
+        }
+        let ordered = self.read(&mut notices, |notice| {
+            Vec::from_iter(notice.logs.iter().map(|order| receiver::dir_name(order.subject)))
+        });
+        let dir = self.logs_dir();
+        // An order can end while the daemon is down. What cannot be removed now is removed next time.
+        blocking(move || {
+            let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+            for entry in
+                entries.filter(|entry| ordered.iter().all(|name| entry.file_name() != **name))
+            {
+                drop(files::remove_tree(&entry.path()));
+            }
+        })
+        .await;
+        let mut subjects = BTreeSet::new();
+        let mut receivers = FuturesUnordered::new();
+        loop {
+            let orders = self.read(&mut notices, |notice| notice.logs.clone()).into_iter();
+            let added = orders.filter(|order| subjects.insert(order.subject));
+            receivers.extend(added.map(|order| Receiver::run(self, order)));
+            tokio::select! {
+                () = changed(&mut notices) => {}
+                Some(subject) = receivers.next() => {
+                    subjects.remove(&subject);
+                    self.report(|reports| drop(reports.logs.remove(&subject)));
+                }
+            }
+        }
+    }
+
+    async fn test(&self, order: &TestOrder) -> Result<(), TestFailure> {
+        let restic = &self.parts.restic;
+        test_restore(restic, order, self.parts.system.now()).await?;
+        let Some(database) = &order.database else { return Ok(()) };
+        let volumes = self.parts.containers.executor.volumes();
+        let replay =
+            crate::log::test((restic, &order.repository), volumes, (database, order.subject.slot));
+        Box::pin(replay).await.map_err(|error| TestFailure {
+            error: format!("failed to replay its log: {}", chain(&error)),
+            is_unreadable: false,
+        })
+    }
+
     /// Runs one restore test at a time. Its result stays in the reports until its order ends.
     async fn run_tests(&self) {
         let answers = |result: &TestResult, order: &TestOrder| {
@@ -215,8 +266,7 @@ impl Backups {
                 changed(&mut notices).await;
                 continue;
             };
-            let failure =
-                test_restore(&self.parts.restic, order, self.parts.system.now()).await.err();
+            let failure = self.test(order).await.err();
             tracing::info!(repository = order.repository.name, ?failure, "restore test ended");
             results.push(TestResult { subject: order.subject, due_at: order.due_at, failure });
         }

@@ -154,10 +154,13 @@ impl Job<'_> {
             is_full: occasion == Occasion::Full,
             now: self.system.now(),
         };
-        let expired = retention.expired(&listing.snapshots).into_iter();
+        let expired = retention.expired(&listing.snapshots);
+        let pieces = listing.unused_pieces(&expired, retention.now);
         let drafts = listing.drafts.get(&self.slot).filter(|_| occasion == Occasion::Saved);
         let ids: Vec<String> = expired
+            .into_iter()
             .map(|snapshot| snapshot.id.clone())
+            .chain(pieces)
             .chain(listing.unused_marks)
             .chain(drafts.into_iter().flatten().cloned())
             .collect();

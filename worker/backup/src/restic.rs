@@ -8,6 +8,7 @@ mod drafts;
 mod listing;
 mod locks;
 mod output;
+mod pieces;
 mod restore;
 mod upkeep;
 
@@ -114,6 +115,10 @@ impl Restic {
     #[must_use]
     pub fn new(tools: Tools) -> Self {
         Self { containers: Arc::new(Containers::new(tools)) }
+    }
+
+    pub(crate) fn tools(&self) -> &Tools {
+        &self.containers.tools
     }
 
     /// Removes the containers that an earlier daemon or a canceled command has left.

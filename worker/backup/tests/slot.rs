@@ -144,6 +144,7 @@ impl Slot {
         }
         let repository = self.repository.clone();
         let order = TestOrder {
+            database: None,
             subject: *subject,
             due_at: test.due_at,
             counter: result.counter,

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use nft::mesh::{NodeBridges, Outbound, Subnet};
 use nft::{Backend, Frontend, Port, Service, Services};
 use types::endpoint_table::{EarlyClients, EndpointTable, TaskEndpoint};
-use types::network::{Affinity, NetworkDriver, Protocol, PublishMode, PublishedPort};
+use types::network::{Affinity, NetworkDriver, PublishMode, PublishedPort};
 use types::{NetworkId, ServiceId, TaskId};
 
 use self::shares::{Weights, may_serve};
@@ -254,16 +254,8 @@ fn to_nft_affinity(affinity: Affinity) -> nft::Affinity {
     }
 }
 
-pub(crate) fn protocol(protocol: Protocol) -> nft::Protocol {
-    match protocol {
-        Protocol::Tcp => nft::Protocol::Tcp,
-        Protocol::Udp => nft::Protocol::Udp,
-        Protocol::Sctp => nft::Protocol::Sctp,
-    }
-}
-
 pub(crate) fn frontends(port: &PublishedPort) -> Vec<Frontend> {
-    let protocol = protocol(port.protocol);
+    let protocol = crate::sandbox::nft_protocol(port.protocol);
     let number = port.published_port;
     match port.host_ip {
         Some(address) => vec![Frontend { address, port: Some(Port { protocol, number }) }],

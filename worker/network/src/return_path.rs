@@ -12,7 +12,7 @@ use nft::mesh::{Ingress, ProxyAddress, ReplyHook, ReturnPath, TaskAddresses};
 use rustix::net::netdevice::name_to_index;
 use types::network::PublishedPort;
 
-use crate::sandbox::{Interface, Sandbox};
+use crate::sandbox::{Interface, Sandbox, nft_protocol};
 use crate::{Error, namespace};
 
 /// The route of replies in a container.
@@ -75,8 +75,7 @@ pub(crate) fn install(
 
 pub(crate) fn addresses_of(sandbox: &Sandbox) -> TaskAddresses {
     let others = sandbox.interfaces.iter().filter(|interface| !interface.is_ingress);
-    let host_port =
-        |port: &PublishedPort| (crate::filter::protocol(port.protocol), port.target_port);
+    let host_port = |port: &PublishedPort| (nft_protocol(port.protocol), port.target_port);
     TaskAddresses {
         all: others.flat_map(|interface| &interface.addresses).map(IpNet::addr).collect(),
         outer_interface: sandbox.outer_interface().map(|interface| interface.name.clone()),

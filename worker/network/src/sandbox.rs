@@ -431,5 +431,14 @@ pub(crate) fn requested_mtu(network: &Network) -> Option<u32> {
     requested.and_then(|text| text.parse().ok())
 }
 
+pub(crate) fn nft_protocol(protocol: types::network::Protocol) -> nft::Protocol {
+    use types::network::Protocol::{Sctp, Tcp, Udp};
+    match protocol {
+        Tcp => nft::Protocol::Tcp,
+        Udp => nft::Protocol::Udp,
+        Sctp => nft::Protocol::Sctp,
+    }
+}
+
 #[cfg(test)]
 mod tests;

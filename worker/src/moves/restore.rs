@@ -1,16 +1,17 @@
 //! The target node of a restore: reads the volumes and the absolute paths from a snapshot.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use background::{blocking, on_thread};
-use backup::restic::{Restic, select};
+use backup::log::{self, Log};
+use backup::restic::{Directories, Listing, Restic, select};
 use failure::chain;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
-use types::backup::{Repository, Restore, RestoreKind, SavedPath, Snapshot};
+use types::backup::{Repository, Restore, RestoreKind, SavedPath, Snapshot, snapshot_for};
 use types::volume::restored_name;
 use types::volume_move::MoveOrder;
 use volume::{Incoming, PathOutcome, StagedPaths};
@@ -18,6 +19,7 @@ use volume::{Incoming, PathOutcome, StagedPaths};
 use super::VolumeMoves;
 use super::target::PROGRESS_PERIOD;
 
+const LOG_WAIT_MAX: Duration = Duration::from_mins(2);
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
 const SPACE_PERIOD: Duration = Duration::from_millis(200);
 
@@ -38,17 +40,14 @@ impl VolumeMoves {
         let incoming =
             self.volumes.begin_receive(id, &staged).map(Arc::new).map_err(|error| chain(&error))?;
 
+        // A receiver that fails to save its log must not prevent the restore, which prints what it has reached.
+        let is_saved = self.until(id, |order| order.is_none_or(|order| !order.awaits_log));
+        drop(tokio::time::timeout(LOG_WAIT_MAX, is_saved).await);
         let listing = restic.snapshots(repository, Timestamp::now()).await?;
-        let snapshot = select(&listing, restore.subject.slot, &restore.snapshot)?;
+        let snapshot = select_snapshot(&listing, restore)?;
         let saved_names: Vec<String> =
             names.iter().map(|name| restore.saved_name(name).to_owned()).collect();
-        if let Some(name) = saved_names.iter().find(|name| !snapshot.volumes.contains(*name)) {
-            let found = Vec::from_iter(snapshot.volumes.clone()).join(", ");
-            return Err(format!(
-                "snapshot {0} lacks volume {name}: it has {found}, which --snapshot {0} restores",
-                snapshot.short_id()
-            ));
-        }
+        check_volumes(snapshot, &saved_names)?;
         self.volumes.report_move(id, |report| {
             report.snapshot = snapshot.short_id().to_owned();
             report.snapshot_time = snapshot.time;
@@ -68,12 +67,60 @@ impl VolumeMoves {
             }
         };
         let source = Source { restic, repository, ranked: &listing.snapshots, snapshot };
-        if !restore.volumes.is_empty() {
-            Box::pin(source.restore_volumes(restore, saved_names, incoming, &mut on_progress))
-                .await?;
+        let failed = |error: log::Error| {
+            let id = snapshot.short_id();
+            format!(
+                "--snapshot {id} restores the snapshot alone, but its log has failed: {}",
+                chain(&error)
+            )
+        };
+        let replay =
+            restore.replay.zip(order.database.as_ref()).filter(|_| snapshot.log_until.is_set());
+        let mut log = None;
+        if let Some((replay, database)) = replay {
+            let fetch =
+                Log::fetch((restic, repository), &self.volumes, (&listing, snapshot), replay.time);
+            log = Some((Box::pin(fetch).await.map_err(failed)?, database));
         }
-        Box::pin(source.restore_paths(staged_paths, &mut on_progress)).await
+        let restoring =
+            source.restore_volumes(restore, saved_names, Arc::clone(&incoming), &mut on_progress);
+        let mut restored = Box::pin(restoring).await?;
+        let first_volume = restored.values().next().cloned();
+        restored.extend(Box::pin(source.restore_paths(&staged_paths, &mut on_progress)).await?);
+        if let Some((log, database)) = log {
+            let last_commit =
+                Box::pin(log.replay(restic, database, &restored)).await.map_err(failed)?;
+            self.volumes.report_move(id, |report| report.last_commit = last_commit);
+            let synced =
+                on_thread(move || first_volume.map_or(Ok(()), |path| incoming.sync(&path)));
+            synced.await.map_err(|error| chain(&error))?;
+        }
+        on_thread(move || staged_paths.finish()).await.map_err(with_advice)
     }
+}
+
+fn check_volumes(snapshot: &Snapshot, saved_names: &[String]) -> Result<(), String> {
+    let Some(name) = saved_names.iter().find(|name| !snapshot.volumes.contains(*name)) else {
+        return Ok(());
+    };
+    let found = Vec::from_iter(snapshot.volumes.clone()).join(", ");
+    Err(format!(
+        "snapshot {0} lacks volume {name}: it has {found}, which --snapshot {0} restores",
+        snapshot.short_id()
+    ))
+}
+
+/// The snapshot that the user has named, that of the user's time, or else the newest.
+fn select_snapshot<'l>(listing: &'l Listing, restore: &Restore) -> Result<&'l Snapshot, String> {
+    let slot = restore.subject.slot;
+    let Some(time) = restore.replay.map(|replay| replay.time).filter(|time| time.is_set()) else {
+        return Ok(select(listing, slot, &restore.snapshot)?);
+    };
+    let candidates = match restore.snapshot.as_str() {
+        "" => &listing.snapshots,
+        prefix => std::slice::from_ref(select(listing, slot, prefix)?),
+    };
+    snapshot_for(candidates, slot, time)
 }
 
 /// The effect of a restore that has switched.
@@ -118,8 +165,11 @@ impl Source<'_> {
         saved_names: Vec<String>,
         incoming: Arc<Incoming>,
         on_progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), String> {
+    ) -> Result<Directories, String> {
         let Self { restic, repository, ranked, snapshot } = *self;
+        if restore.volumes.is_empty() {
+            return Ok(Directories::new());
+        }
         let volumes = restore.volumes.clone();
         let size_bytes = needed_bytes(restic, repository, snapshot, &incoming).await?;
         let created = on_thread(move || {
@@ -127,6 +177,8 @@ impl Source<'_> {
         });
         let (incoming, paths) = created.await.map_err(with_advice)?;
         let targets = saved_names.into_iter().zip(paths.clone()).collect();
+        let directories =
+            restore.volumes.iter().map(|volume| volume.name.clone()).zip(paths.clone()).collect();
         let has_ended = CancellationToken::new();
         let restoring = async {
             let _end = has_ended.drop_guard_ref();
@@ -139,23 +191,26 @@ impl Source<'_> {
         };
         let (restored, synced) = tokio::join!(restoring, sync_until(&has_ended, &incoming, paths));
         restored?;
-        synced.map_err(|error| chain(&error))
+        synced.map(|()| directories).map_err(|error| chain(&error))
     }
 
     async fn restore_paths(
         &self,
-        staged: Arc<StagedPaths>,
+        staged: &Arc<StagedPaths>,
         on_progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), String> {
+    ) -> Result<Directories, String> {
         let Self { restic, repository, ranked, snapshot } = *self;
         // The volumes can be on the same disk.
-        let checked = Arc::clone(&staged);
+        let checked = Arc::clone(staged);
         on_thread(move || checked.check_space()).await.map_err(with_advice)?;
         for target in Vec::from_iter(staged.targets()) {
             let restored = restic.restore_path(repository, &snapshot.id, target, on_progress).await;
             restored.map_err(|error| alternative(ranked, snapshot, &error))?;
         }
-        on_thread(move || staged.finish()).await.map_err(with_advice)
+        let place = |(path, dir): (&str, PathBuf)| {
+            (path.to_owned(), dir.join(Path::new(path).file_name().unwrap_or_default()))
+        };
+        Ok(staged.targets().map(place).collect())
     }
 }
 

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use failure::chain;
-use proto::rpc::{Responses, streamed};
+use proto::rpc::{Responses, Streaming, streamed};
 use proto::volumes::volume_transfer_server::VolumeTransfer;
-use proto::volumes::{ReadVolumesRequest, ReadVolumesResponse};
+use proto::volumes::{ReadVolumesRequest, ReadVolumesResponse, RelayLogRequest, RelayLogResponse};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -36,6 +36,13 @@ type ChunkResult = Result<ReadVolumesResponse, Status>;
 /// The server must add the [`NodeId`] of the caller to the extensions of each request.
 #[boxed::future]
 impl VolumeTransfer for VolumeMoves {
+    async fn relay_log(
+        &self,
+        request: Request<Streaming<RelayLogRequest>>,
+    ) -> Result<Response<Responses<RelayLogResponse>>, Status> {
+        self.relay(request.extensions().get::<NodeId>().copied(), request.into_inner()).await
+    }
+
     async fn read_volumes(
         &self,
         request: Request<ReadVolumesRequest>,
@@ -176,6 +183,8 @@ mod tests {
             (source, Some(target), MovePhase::Switched, false),
         ] {
             let order = MoveOrder {
+                database: None,
+                awaits_log: false,
                 id: 1,
                 volumes: ["db".to_owned()].into(),
                 from: source,

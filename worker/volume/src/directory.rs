@@ -67,6 +67,12 @@ impl Directory {
         Ok(directory)
     }
 
+    pub(crate) fn scratch_dir(&self, name: &str) -> Result<files::RemoveOnDrop, FileError> {
+        let dir = self.root.join(IMPORTS).join(format!(".scratch-{name}"));
+        files::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
+        Ok(files::RemoveOnDrop::new(dir))
+    }
+
     /// Directory with the files of a volume.
     pub(crate) fn data(&self, volume: &Volume) -> PathBuf {
         match volume.task {

@@ -476,6 +476,11 @@ impl VolumeStore {
         .await
     }
 
+    /// Creates a temporary directory on the disk of the volumes, which no restart outlasts. Blocks.
+    pub fn scratch_dir(&self) -> Result<files::RemoveOnDrop, Error> {
+        Ok(self.shared.directory.scratch_dir(&random_name())?)
+    }
+
     /// Changes the labels of a volume. Blocks.
     pub fn update_labels(
         &self,

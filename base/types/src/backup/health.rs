@@ -127,6 +127,8 @@ pub struct TestOrder {
     /// The counter of the last backup. The test fails if a restore would take an earlier one.
     pub counter: u64,
     pub repository: Repository,
+    /// Set if the log must be replayed too.
+    pub database: Option<super::Database>,
 }
 
 /// The answer to a [`TestOrder`].

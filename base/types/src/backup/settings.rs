@@ -23,6 +23,8 @@ pub struct BackupSettings {
     pub is_in_place: bool,
     /// The time without contact after which the slot is restored elsewhere. Zero means never.
     pub failover: Duration,
+    /// With `log=off`: whether a PostgreSQL only has its snapshots.
+    pub omits_log: bool,
 }
 
 impl BackupSettings {
@@ -33,6 +35,7 @@ impl BackupSettings {
         pause: Duration::from_secs(10),
         is_in_place: false,
         failover: Duration::ZERO,
+        omits_log: false,
     };
 
     pub fn parse(text: &str) -> Result<Self, String> {
@@ -51,14 +54,17 @@ impl BackupSettings {
                 "pause" if is_off => settings.pause = Duration::ZERO,
                 "pause" => settings.pause = within(PAUSE_MIN, PAUSE_MAX)?,
                 "copy" if is_off => settings.is_in_place = true,
-                "copy" => return Err(format!("copy: {value:?} is invalid: it can only be off")),
+                "log" if is_off => settings.omits_log = true,
+                "copy" | "log" => {
+                    return Err(format!("{key}: {value:?} is invalid: it can only be off"));
+                }
                 "failover" if is_off => settings.failover = Duration::ZERO,
                 "failover" => settings.failover = within(FAILOVER_MIN, DURATION_MAX)?,
                 "paths" => {}
                 "exclude" => continue,
                 _ => {
                     return Err(format!(
-                        "unknown option {key:?}: valid are every, keep, pause, copy, failover, paths and exclude, and an empty value ends the backups"
+                        "unknown option {key:?}: valid are every, keep, pause, copy, failover, log, paths and exclude, and an empty value ends the backups"
                     ));
                 }
             }

@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::SavedPath;
+use super::{LogPosition, SavedPath};
 use crate::Timestamp;
 
 /// restic shows this many characters of an ID.
@@ -46,6 +46,10 @@ pub struct Snapshot {
     pub release: Release,
     /// The absolute paths, sorted. `disk_bytes` includes them.
     pub paths: Vec<SavedPath>,
+    /// The log from this position on has all that the database has written since.
+    pub log: LogPosition,
+    /// The time until which the repository has that log.
+    pub log_until: Timestamp,
 }
 
 /// A deployment of the stack of a service, or of the service itself if it is in no stack. The

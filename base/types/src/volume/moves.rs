@@ -98,6 +98,10 @@ pub struct MoveOrder {
     pub restore: Option<Restore>,
     /// Only set for the target of a restore.
     pub repository: Option<Repository>,
+    /// Only set for the target of a restore with a replay.
+    pub database: Option<crate::backup::Database>,
+    /// Whether the receiver has yet to save the end of the log.
+    pub awaits_log: bool,
 }
 
 impl MoveOrder {
@@ -122,6 +126,8 @@ pub struct MoveReport {
     /// In a restore, the short ID and the time of the snapshot.
     pub snapshot: String,
     pub snapshot_time: Timestamp,
+    /// See [`crate::backup::Replay::reached`].
+    pub last_commit: Timestamp,
 }
 
 /// The steps of a node in a move. The source only reports `Finished`.

@@ -228,7 +228,9 @@ pub(super) fn backups(view: &View<'_>) -> Option<Html> {
             td { (backup.node) }
             td { @if record.has_snapshot() { (ago(view.now, record.result.saved_at)) } @else { "never" } }
             td { @if record.test.passed_at.is_set() { (ago(view.now, record.test.passed_at)) } @else { "never" } }
-            td.wide { (badge(tone, record.state().as_str())) " " (record.problem().unwrap_or_default()) }
+            td.wide { (badge(tone, record.state().as_str())) " " (record.problem().unwrap_or_default())
+                @if record.log.is_some() { " Log: " (backup.log_state()) }
+            }
             td { @if backup.is_running { (button(view.swarm, Verb::BackUp, &backup.service)) } }
         } }
     })

@@ -12,7 +12,7 @@ use super::new::CreationFlags;
 #[command(
     override_usage = "swarmctl container create [OPTIONS] IMAGE [COMMAND] [ARG]...",
     after_help = "Examples:
-  swarmctl container create --name db --volume data:/var/lib/postgresql/data postgres:18
+  swarmctl container create --volume data:/var/lib/postgresql --env-file db.env postgres:18
   swarmctl container start db"
 )]
 pub struct Create {

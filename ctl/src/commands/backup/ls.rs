@@ -11,13 +11,14 @@ use proto::control::ListBackupsRequest;
 use types::Timestamp;
 use types::backup::{BackupList, BackupView, SWARM_RECORD, Snapshot};
 
-const COLUMNS: [Column; 11] = [
+const COLUMNS: [Column; 12] = [
     shown("Name", "NAME"),
     shown("Node", "NODE"),
     shown("Last", "LAST"),
     shown("Pause", "PAUSE"),
     shown("State", "STATE"),
     shown("Tested", "TESTED"),
+    shown("Log", "LOG"),
     shown("Error", "ERROR"),
     hidden("Snapshot", "SNAPSHOT"),
     hidden("SavedAt", "SAVED AT"),
@@ -25,7 +26,7 @@ const COLUMNS: [Column; 11] = [
     hidden("CheckedAt", "CHECKED AT"),
 ];
 
-const SNAPSHOT_COLUMNS: [Column; 8] = [
+const SNAPSHOT_COLUMNS: [Column; 9] = [
     shown("ID", "ID"),
     shown("Slot", "SLOT"),
     shown("Time", "TIME"),
@@ -33,6 +34,7 @@ const SNAPSHOT_COLUMNS: [Column; 8] = [
     shown("Size", "SIZE"),
     shown("Volumes", "VOLUMES"),
     shown("Deployment", "DEPLOYMENT"),
+    shown("LogUntil", "LOG UNTIL"),
     shown("Note", "NOTE"),
 ];
 
@@ -149,6 +151,7 @@ fn backup_row(view: &BackupView, now: Timestamp) -> Row {
         or_dash(pause(view)),
         record.state().as_str().to_owned(),
         or_dash(tested_at.map(|time| human::ago(now, time))),
+        view.log_state(),
         record.problem().unwrap_or_default(),
         result.snapshot.clone(),
         saved_at.map(|time| time.to_string()).unwrap_or_default(),
@@ -159,7 +162,9 @@ fn backup_row(view: &BackupView, now: Timestamp) -> Row {
 }
 
 fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
-    let whole_seconds = Timestamp::from_secs(snapshot.time.since(Timestamp::default()).as_secs());
+    let whole_seconds = |time: Timestamp| {
+        Timestamp::from_secs(time.since(Timestamp::default()).as_secs()).to_string()
+    };
     let release = snapshot.release;
     let note = match (snapshot.is_incomplete, snapshot.is_foreign) {
         (true, _) => "incomplete",
@@ -171,11 +176,12 @@ fn snapshot_row(snapshot: &Snapshot, now: Timestamp) -> Row {
     let cells = [
         snapshot.short_id().to_owned(),
         snapshot.slot.to_string(),
-        whole_seconds.to_string(),
+        whole_seconds(snapshot.time),
         human::ago(now, snapshot.time),
         human::size(snapshot.size_bytes),
         data.join(", "),
         if release.is_known() { release.number.to_string() } else { "-".to_owned() },
+        snapshot.period().map(|[_start, end]| whole_seconds(end)).unwrap_or_default(),
         note.to_owned(),
     ];
     row(&SNAPSHOT_COLUMNS, cells.map(Into::into))

@@ -40,7 +40,7 @@ use crate::commands::route;
   swarmctl service create --name web --network front --publish 8080:80 --replicas 3 web:1
   swarmctl service create --name shop --route shop.example.com,port=8080 shop:1
   swarmctl service create --mode global --constraint node.role==worker agent:2 --verbose
-  swarmctl service create --volume db:/var/lib/postgresql/data postgres:18
+  swarmctl service create --volume db:/var/lib/postgresql --env-file db.env postgres:18
   swarmctl service create --limit-memory 64m --mount type=tmpfs,target=/tmp,tmpfs-size=16m web:1
   swarmctl service create --detach --restart-condition none job:1 sh -c 'echo done'"
 )]

@@ -4,6 +4,7 @@ mod choice;
 mod lost;
 pub(super) mod release;
 mod since;
+mod time;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,6 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
   swarmctl service restore db
   swarmctl service restore --snapshot 1a2b3c4d db
   swarmctl service restore --copy db          For a drill, or to take single files
+  swarmctl service restore --copy --time 14:32 db
   swarmctl service restore --from-service old_db --rename-volume old_data=data db
   swarmctl service restore --stack blog       Every service of a stack
   swarmctl service restore --lost             Every task whose data is gone
@@ -44,6 +46,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 A running task only stops when the restored volumes are complete and verified. The replaced ones
 stay as NAME.moved-ID until you remove or prune them. To cancel a restore, use
 `swarmctl volume move --cancel VOLUME`.
+
+A PostgreSQL whose data is lost returns with the last commit of its log. While its data is there,
+it returns to the newest snapshot, unless you give --time.
 
 The restore of an absolute path always asks, and stops every service that uses the path. The
 replaced files stay as PATH.moved-ID until you remove them.
@@ -57,6 +62,9 @@ pub(crate) struct Restore {
     /// ID of a snapshot, as `backup ls SERVICE` shows it [default: the newest]
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
+    /// Return a PostgreSQL to this moment, such as 14:32 in local time, or 2027-01-08T13:32:05Z
+    #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with_all = ["lost", "stack"])]
+    time: Option<Timestamp>,
     /// Take the backup of another service, such as one with the former name
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     from_service: Option<String>,
@@ -118,7 +126,8 @@ impl Restore {
                 to: self.to.clone().unwrap_or_default(),
                 copy: self.copy,
                 is_switched_off: false,
-                origin: None,
+                follows_log: self.time.is_some() || self.snapshot.is_none(),
+                time: self.time.unwrap_or_default().0,
                 repeats_migrations: !self.copy && !self.no_migrations,
                 ..RestoreServiceRequest::default()
             };
@@ -226,7 +235,7 @@ impl Restore {
                 "\nThe restore continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
             )),
         };
-        if self.snapshot.is_none() && self.from_service.is_none() {
+        if self.snapshot.is_none() && self.from_service.is_none() && self.time.is_none() {
             output::warnings(fallback_warning(&earlier, &view).as_slice());
         }
         let inner_copies = self.inner_copies(connection, &view.volume_move).await;
@@ -279,7 +288,11 @@ impl Restore {
             let age = human::ago(Timestamp::now(), report.snapshot_time).to_lowercase();
             format!(" from snapshot {} ({age})", report.snapshot)
         };
-        output::note(format!("{name} is restored on node {target}{snapshot}"));
+        let replay = volume_move.restore.as_ref().and_then(|restore| restore.replay);
+        let reached = replay.map(|replay| replay.reached).filter(|time| time.is_set());
+        let commits =
+            reached.map(|time| format!(", with all commits until {time}")).unwrap_or_default();
+        output::note(format!("{name} is restored on node {target}{snapshot}{commits}"));
         for volume in &volume_move.volumes {
             if !self.copy {
                 let old = old_copy_name(volume, volume_move.id);

@@ -2,6 +2,7 @@
 # major version cannot open the data.
 FROM debian:12
 RUN apt-get update \
+ && DEBIAN_FRONTEND=noninteractive apt-get upgrade --yes \
  && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
     curl etcd-client etcd-server haproxy patroni postgresql python3-etcd \
  && rm -rf /var/lib/apt/lists/* /var/lib/postgresql/* /etc/postgresql/* \
@@ -9,6 +10,6 @@ RUN apt-get update \
  && install -d -o postgres -g postgres /data /var/run/postgresql
 COPY haproxy.cfg /etc/haproxy/
 COPY patroni.yml /etc/patroni/
-COPY --chmod=755 start-etcd start-db start-copy check-db migrate /usr/local/bin/
+COPY --chmod=755 start-etcd start-db start-copy check-db migrate patroni /usr/local/bin/
 ENV LANG=C.UTF-8 PATRONICTL_CONFIG_FILE=/etc/patroni/patroni.yml
 USER postgres

@@ -1,8 +1,8 @@
 # `start-db` adds the name and the addresses of each member.
 scope: pg
 log: {level: WARNING}
-# Keep this older API of etcd. With `etcd3`, Patroni 3.0 lets a former leader take its lock back after a
-# partition, which loses the commits of its successor.
+# Keep this older API of etcd, whose reads the file `patroni` repairs. With `etcd3`, a former leader can take
+# its lock back after a partition, which loses the commits of its successor.
 etcd:
   hosts: [etcd1:2379, etcd2:2379, etcd3:2379]
 restapi:

@@ -1,8 +1,10 @@
-//! Stores what nodes report: the results of backups and of restore tests, and leases.
+//! Stores what nodes report: the results of backups and of restore tests, leases, and the state of logs.
 
 use scheduler::backups::{is_current, may_renew, stopped_source};
 use store::{Action, State};
-use types::backup::{BackupResult, Backups, Health, Lease, SlotResult, Subject, TestResult};
+use types::backup::{
+    BackupResult, Backups, Health, Lease, LogReport, SlotResult, Subject, TestResult,
+};
 use types::volume::can_name;
 use types::{Cluster, NodeId, Task, TaskId, Timestamp};
 use volumes::{Volumes, saved_mounts};
@@ -70,6 +72,21 @@ impl ControlApi {
                 {
                     failure.iter_mut().for_each(|failure| shorten(&mut failure.error));
                     record.test.end(failure, self.system.now());
+                }
+            }
+        })
+        .await
+    }
+
+    /// Stores what a node says about the logs that it receives or has.
+    pub async fn report_logs(&self, node: NodeId, reports: &[LogReport]) -> Result<(), Error> {
+        self.change_backups(|_state, backups| {
+            for mut report in reports.iter().cloned() {
+                shorten(&mut report.error);
+                if let Some(log) =
+                    backups.record_mut(report.subject).and_then(|own| own.log.as_mut())
+                {
+                    scheduler::logs::store_report(log, node, report);
                 }
             }
         })

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use store::State;
-use types::backup::{Origin, Restore, RestoreKind, RestoredVolume, Subject, overlap};
+use types::backup::{Origin, Replay, Restore, RestoreKind, RestoredVolume, Subject, overlap};
 use types::node::{Availability, NodeState};
 use types::stack::volumes::Derived;
 use types::volume::restored_name;
@@ -41,6 +41,8 @@ pub struct RestoreRequest<'a> {
     pub repeats_migrations: bool,
     /// The absolute paths that are restored too.
     pub paths: &'a [String],
+    /// Without a time, it only applies if the data is lost. Otherwise, the user wants the past.
+    pub replay: Option<Replay>,
 }
 
 /// Returns a new move with this ID, or the stored one that already does what is requested.
@@ -53,8 +55,7 @@ pub fn plan_restore(
     id: u64,
     now: Timestamp,
 ) -> Result<VolumeMove, String> {
-    let RestoreRequest { subject, snapshot, origin, to, kind, repeats_migrations, paths } =
-        *request;
+    let RestoreRequest { subject, snapshot, origin, to, kind, paths, .. } = *request;
     let service =
         subject.service.and_then(|id| state.service(id)).ok_or("the service was removed")?;
     let application = Application::new(state, service, kind);
@@ -100,6 +101,19 @@ pub fn plan_restore(
     check_not_separated(state, subject, &omitted.unwrap_or_default(), target)?;
     let service_name = service.spec.name.clone();
     let origin = origin.filter(|origin| is_renamed(origin, &service_name)).cloned();
+    let is_wanted = |replay: &Replay| replay.time.is_set() || is_gone(state, source, first_mounted);
+    let restore = Restore {
+        subject,
+        service_name,
+        snapshot: snapshot.to_owned(),
+        volumes,
+        kind,
+        origin,
+        repeats_migrations: request.repeats_migrations,
+        paths: paths.names,
+        replay: request.replay.filter(is_wanted),
+        ..Restore::default()
+    };
     let moving = VolumeMove {
         id,
         volumes: names,
@@ -110,20 +124,17 @@ pub fn plan_restore(
         tasks: BTreeSet::new(),
         error: String::new(),
         changed_at: now,
-        restore: Some(Restore {
-            subject,
-            service_name,
-            snapshot: snapshot.to_owned(),
-            volumes,
-            kind,
-            origin,
-            repeats_migrations,
-            migrations: vec![],
-            paths: paths.names,
-            stack_return: None,
-        }),
+        restore: Some(restore),
     };
     paths::check(state, &moving).map(|()| moving)
+}
+
+/// Whether the data of a slot is out of reach. `volume` is one of its volumes, and `source` their node.
+fn is_gone(state: &State, source: Option<NodeId>, volume: Option<String>) -> bool {
+    source.and_then(|id| state.node(id)).is_none_or(|node| {
+        !is_ready(node)
+            || volume.is_some_and(|name| !Volumes::new(state).copy(&name, node.id).has_local_data())
+    })
 }
 
 /// The unfinished restore that does what is requested. Fails if another one has the same data.
@@ -152,6 +163,7 @@ fn same_restore<'s>(
         other.snapshot == snapshot
             && other.subject.service == subject.service
             && other.paths == *paths
+            && other.replay.unwrap_or_default().time == request.replay.unwrap_or_default().time
     });
     if is_same && to.is_none_or(|to| to == moving.to) {
         return Ok(Some(moving));
@@ -305,6 +317,10 @@ pub(super) fn advance(
     if target.status.state != NodeState::Ready || step_of(target, moving.id) != MoveStep::Verified {
         return Ok(());
     }
+    let mut reports = target.description.iter().flat_map(|own| &own.volume_moves);
+    let report = reports.find(|report| report.id == moving.id).cloned().unwrap_or_default();
+    let replay = restore.replay.map(|replay| Replay { reached: report.last_commit, ..replay });
+    moving.restore = Some(Restore { replay, ..restore.clone() });
     if restore.kind == RestoreKind::Copy {
         moving.phase = MovePhase::Switched;
         return Ok(());
@@ -332,11 +348,9 @@ pub(super) fn advance(
     } else if !is_path_in_use && (is_source_gone || (is_source_ready && have_ended)) {
         moving.phase = MovePhase::Switched;
         moving.pending.extend(source.map(|node| node.id));
-        let mut reports = target.description.iter().flat_map(|own| &own.volume_moves);
-        let report = reports.find(|report| report.id == moving.id);
-        let saved_at = report.map_or_else(Timestamp::default, |report| report.snapshot_time);
-        let migrations = migrations::choose(state, restore, saved_at);
-        moving.restore = Some(Restore { migrations, ..restore.clone() });
+        let migrations =
+            migrations::choose(state, restore, report.snapshot_time.max(report.last_commit));
+        moving.restore = Some(Restore { migrations, replay, ..restore.clone() });
     }
     Ok(())
 }

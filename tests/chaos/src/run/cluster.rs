@@ -117,7 +117,7 @@ impl Cluster {
     pub(super) fn start(schedule: &Schedule) -> Result<Self> {
         let is_aborted = abort_on_signals()?;
         let mut options = LabOptions::new(Programs::find()?);
-        let is_large = schedule.tests_postgres_cluster();
+        let is_large = schedule.tests_postgres();
         options.host.state_disk_mib =
             Some(if is_large { LARGE_STATE_DISK_MIB } else { STATE_DISK_MIB });
         let why_no_own_disks = options.host.unavailable();

@@ -334,7 +334,7 @@ impl ActiveFault {
     /// Sends a signal to one container of the nodes, or to its shim.
     fn signal_container(&mut self, cluster: &Cluster, target: Target, signal: Signal) {
         let nodes = std::mem::take(&mut self.fault.nodes);
-        if cluster.history().schedule.tests_postgres_cluster() {
+        if cluster.history().schedule.tests_postgres() {
             return self.signal_any_container(cluster, &nodes, signal);
         }
         let mut victims = cluster.witness.running();

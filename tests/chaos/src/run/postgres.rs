@@ -116,7 +116,7 @@ fn check_members(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn record(cluster: &Cluster, writer: &Writer, start: Instant) {
+pub(super) fn record(cluster: &Cluster, writer: &Writer, start: Instant) {
     let gap = writer.longest_gap(start);
     cluster.print(&format!("the longest time without a confirmed write was {gap:.1?}"));
     if gap > GAP_MAX {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use harness::Random;
 
-use super::{Action, FAILOVER, FaultKind, POSTGRES_CLUSTER, Schedule, Step, Target, WorkKind};
+use super::{
+    Action, FAILOVER, FaultKind, POSTGRES_CLUSTER, POSTGRES_LOG, Schedule, Step, Target, WorkKind,
+};
 
 /// The names of `--faults`.
 const FAULTS: [(&str, FaultKind); 19] = [
@@ -66,7 +68,7 @@ impl Schedule {
         let mut generator = Generator { random: Random::new(seed), nodes, steps: Vec::new() };
         if faults == Some(FAILOVER) {
             generator.add_long_outages(minutes);
-        } else if faults == Some(POSTGRES_CLUSTER) {
+        } else if matches!(faults, Some(POSTGRES_CLUSTER | POSTGRES_LOG)) {
             // A lost disk needs a command, and this run has none of the usual work.
             let mut kinds = parse_faults(None)?;
             kinds.retain(|kind| *kind != FaultKind::LostDisk);
@@ -93,7 +95,7 @@ fn parse_faults(list: Option<&str>) -> Result<Vec<FaultKind>> {
         let found = FAULTS.iter().find(|(known, _)| *known == name);
         found.map(|(_, kind)| *kind).with_context(|| {
             let names = FAULTS.map(|(known, _)| known).join(", ");
-            format!("invalid --faults {name:?}: use none, {FAILOVER}, {POSTGRES_CLUSTER}, or some of {names}")
+            format!("invalid --faults {name:?}: use none, {FAILOVER}, {POSTGRES_CLUSTER}, {POSTGRES_LOG}, or some of {names}")
         })
     };
     match list {

@@ -70,9 +70,21 @@ pub(super) fn data(
     saved: Time,
     price: &Price,
 ) -> Option<String> {
+    let is_lost_row = |request: &Request| {
+        matches!(request.kind, RequestKind::Write(number) if kind_of_write(number) == "rows" && !stored.contains(&number))
+            && request.outcome == Outcome::Done
+    };
+    let ends =
+        requests.iter().filter(|request| is_lost_row(request)).map(|request| request.span.end);
+    let last_lost = ends.max().filter(|_| price.loses_second);
     let mut attempts = BTreeMap::new();
     for request in requests {
         let RequestKind::Write(number) = request.kind else { continue };
+        if is_lost_row(request)
+            && last_lost.is_some_and(|last| last - request.span.end <= Time::from_secs(1))
+        {
+            continue;
+        }
         let may_be_lost = price.loses.iter().any(|kind| kind == kind_of_write(number));
         if !may_be_lost || request.span.end < saved {
             attempts.insert(number, (request.span, &request.outcome));
@@ -144,6 +156,9 @@ mod tests {
         assert!(data(&requests, &[1, 4].into(), secs(2), &Price::default()).is_some());
         assert!(data(&requests, &[3, 4].into(), secs(2), &restore).is_some());
         assert!(data(&requests, &[1, 3].into(), secs(2), &restore).is_some());
+        let of_node = Price { loses_second: true, ..Price::default() };
+        assert_eq!(data(&requests, &[1, 4].into(), secs(0), &of_node), None);
+        assert!(data(&requests, &[4].into(), secs(0), &of_node).is_some());
         let of_album = Price { loses: vec!["photos".to_owned()], ..Price::default() };
         assert_eq!(data(&requests, &[1, 3].into(), secs(2), &of_album), None);
     }

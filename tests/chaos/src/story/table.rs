@@ -42,6 +42,8 @@ pub(super) struct Price {
     pub(super) cuts: bool,
     /// The kinds of writes that may be lost, back to the last backup.
     pub(super) loses: Vec<String>,
+    /// Whether the rows of one second may be lost.
+    pub(super) loses_second: bool,
     /// Parts of the warnings that commands may print.
     pub(super) warns: Vec<String>,
     /// Parts of the warnings that a command must print.
@@ -101,6 +103,7 @@ impl Price {
             "spares" => self.spares.extend(words),
             "errors" => self.errors = Duration::from_secs(value.trim_end_matches(" s").parse()?),
             "cuts" => self.cuts = true,
+            "loses-second" => self.loses_second = true,
             "loses" => self.loses.extend(words),
             "warns" => self.warns.push(value.to_owned()),
             "says" => self.says.push(value.to_owned()),

@@ -64,8 +64,7 @@ mod slow {
         /// The index of the leader's machine.
         fn leader(&self) -> usize {
             let manager = self.playground.lab().node(0);
-            let hostname = wait_ok("a leader", || postgres_cluster::leader_node(manager));
-            hostname.strip_prefix("machine-").unwrap().parse::<usize>().unwrap() - 1
+            index_of(&wait_ok("a leader", || postgres_cluster::leader_node(manager)))
         }
 
         /// Runs a command of the playground for each of these machines.
@@ -130,15 +129,35 @@ mod slow {
         example.restore_power(&MACHINES);
     }
 
-    /// The client still reaches the former leader's node.
-    fn isolate_leader(example: &mut Example) {
-        let leader = example.leader();
-        let lab = example.playground.lab();
+    /// Returns the links that it has cut. The client still reaches the former leader's node.
+    fn isolate(example: &mut Example, leader: usize) -> Vec<(usize, usize)> {
         let others = MACHINES.into_iter().filter(|other| *other != leader);
         let links = Vec::from_iter(others.flat_map(|other| [(leader, other), (other, leader)]));
-        links.iter().try_for_each(|(from, to)| lab.cut(*from, *to)).unwrap();
+        links.iter().try_for_each(|(from, to)| example.playground.lab().cut(*from, *to)).unwrap();
         example.wait_for_write();
-        links.iter().try_for_each(|(from, to)| lab.mend(*from, *to)).unwrap();
+        links
+    }
+
+    fn isolate_leader(example: &mut Example) {
+        let links = isolate(example, example.leader());
+        links.iter().try_for_each(|(from, to)| example.playground.lab().mend(*from, *to)).unwrap();
+    }
+
+    /// The former leader returns while its successor is away, and lacks the commits of that one.
+    fn lose_successor(example: &mut Example) {
+        let former = example.leader();
+        let links = isolate(example, former);
+        let manager = example.playground.lab().node((former + 1) % MACHINES.len());
+        let hostname = wait_ok("a successor", || postgres_cluster::leader_node(manager));
+        let successor = [index_of(&hostname)];
+        example.cut_power(&successor);
+        links.iter().try_for_each(|(from, to)| example.playground.lab().mend(*from, *to)).unwrap();
+        example.wait_for_write();
+        example.restore_power(&successor);
+    }
+
+    fn index_of(hostname: &str) -> usize {
+        hostname.strip_prefix("machine-").unwrap().parse::<usize>().unwrap() - 1
     }
 
     #[test]
@@ -170,6 +189,7 @@ mod slow {
             example.survive("the power cut of the leader", lose_leader),
             example.survive("the power cut of all nodes", lose_all),
             example.survive("a partition", isolate_leader),
+            example.survive("a partition, and the power cut of the successor", lose_successor),
         ];
         let writes = example.writer.writes();
         let confirmed = writes.iter().filter(|write| write.error.is_none()).count();

@@ -34,6 +34,7 @@ pub struct Writer {
 }
 
 struct Shared {
+    period: Duration,
     addresses: Vec<SocketAddr>,
     password_file: PathBuf,
     writes: Mutex<Vec<Write>>,
@@ -44,7 +45,18 @@ impl Writer {
     /// Starts to write from the namespace `net`. Each new connection reads the password again.
     #[must_use]
     pub fn start(net: &Namespace, addresses: Vec<SocketAddr>, password_file: &Path) -> Self {
+        Self::with_period(net, addresses, password_file, PERIOD)
+    }
+
+    #[must_use]
+    pub fn with_period(
+        net: &Namespace,
+        addresses: Vec<SocketAddr>,
+        password_file: &Path,
+        period: Duration,
+    ) -> Self {
         let shared = Arc::new(Shared {
+            period,
             addresses,
             password_file: password_file.to_owned(),
             writes: Mutex::default(),
@@ -130,7 +142,7 @@ impl Shared {
             failures += usize::from(result.is_err());
             let error = result.err().map(|error| format!("{error:#}"));
             self.writes.lock().push(Write { row, start, end: Instant::now(), error });
-            std::thread::sleep(PERIOD.saturating_sub(start.elapsed()));
+            std::thread::sleep(self.period.saturating_sub(start.elapsed()));
         }
     }
 }

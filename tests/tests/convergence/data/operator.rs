@@ -321,6 +321,7 @@ impl Operator {
             key,
             slot: None,
             snapshot: "",
+            replay: None,
             origin: None,
             to: target,
             kind,

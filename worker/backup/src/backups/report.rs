@@ -14,7 +14,7 @@ use runtime::{Container, Runtime, boot_time_ms};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use types::TaskId;
-use types::backup::{Lease, SlotResult, Subject, TestResult};
+use types::backup::{Lease, LogReport, SlotResult, Subject, TestResult};
 
 use super::{Notices, changed};
 
@@ -30,6 +30,7 @@ pub(super) struct Reports {
     pub(super) serial: u64,
     pub(super) slots: BTreeMap<Subject, SlotResult>,
     pub(super) tests: Vec<TestResult>,
+    pub(super) logs: BTreeMap<Subject, LogReport>,
 }
 
 pub(super) struct Reporter {
@@ -104,6 +105,7 @@ impl Reporter {
         let request = ReportRequest {
             results: reports.slots.values().map(Into::into).collect(),
             tests: reports.tests.iter().map(Into::into).collect(),
+            logs: reports.logs.values().map(Into::into).collect(),
             leases: enforced.iter().map(|(lease, ..)| (*lease).into()).collect(),
         };
         let Some(renewed) = self.call(&request).await else { return false };

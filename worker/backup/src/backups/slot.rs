@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use types::Timestamp;
 use types::backup::{
-    BackupOrder, BackupResult, BackupSettings, Release, SavedPath, SlotResult, Snapshot,
+    BackupOrder, BackupResult, BackupSettings, LogPosition, Release, SavedPath, SlotResult,
+    Snapshot,
 };
 use worker_api::volumes::command::{self, CommandError};
 use worker_api::volumes::schedules::Upload;
@@ -117,6 +118,12 @@ impl<'a> Slot<'a> {
         self.result.served_requests < self.order.record.requests
     }
 
+    /// Whether the log has begun a history that no snapshot starts yet.
+    fn has_new_history(&self) -> bool {
+        let position = log_position(&self.order);
+        position.is_set() && position.history != self.result.log.history
+    }
+
     fn has_new_path(&self) -> bool {
         let known = &self.result.paths;
         self.order.paths.iter().any(|path| known.iter().all(|found| found.path != *path))
@@ -140,7 +147,9 @@ impl<'a> Slot<'a> {
             _ if self.has_choice() => Duration::ZERO,
             Some(retry) if retry.settings != order.settings => Duration::ZERO,
             Some(retry) => retry.at.saturating_duration_since(Instant::now()),
-            None if self.has_new_volume() || self.has_new_path() => Duration::ZERO,
+            None if self.has_new_volume() || self.has_new_path() || self.has_new_history() => {
+                Duration::ZERO
+            }
             None if order.task.is_none() && result.is_final && result.error.is_empty() => {
                 Duration::MAX
             }
@@ -312,6 +321,7 @@ impl<'a> Slot<'a> {
             swarm: node.parts.swarm.to_string(),
             release: if is_of_deployment { order.release } else { self.present_release() },
             paths,
+            log: log_position(order),
             ..Snapshot::default()
         };
         let new = self.job().next_snapshot(
@@ -330,6 +340,7 @@ impl<'a> Slot<'a> {
             generation: new.tags.generation,
             counter: new.tags.counter.unwrap_or(0),
             volumes: order.volumes.clone(),
+            log: new.tags.log,
             is_final: order.task.is_none(),
             error: String::new(),
             ..self.result.clone()
@@ -370,6 +381,10 @@ impl<'a> Slot<'a> {
         let Some(task) = task.filter(|_| !command.trim().is_empty()) else { return Ok(()) };
         command::run(&self.node.parts.containers, task, command).await
     }
+}
+
+fn log_position(order: &BackupOrder) -> LogPosition {
+    order.record.log.as_ref().map(|log| log.position_of(order.task)).unwrap_or_default()
 }
 
 fn time_until_next(saved_at: Timestamp, every: Duration, now: Timestamp) -> Duration {

@@ -20,6 +20,8 @@ pub(crate) enum Reading {
     /// The same two, for a draft.
     Draft,
     ChangingDraft,
+    /// Nothing writes to them, and they are a piece of a log.
+    Piece,
 }
 
 impl Reading {
@@ -32,6 +34,9 @@ impl Reading {
         match self {
             Self::Still | Self::Changing => tags_of(snapshot),
             Self::Draft | Self::ChangingDraft => format!("{DRAFT_TAG}={}", snapshot.slot),
+            Self::Piece => {
+                format!("{},until={}", super::pieces::tags_of(snapshot.log), snapshot.log_until.0)
+            }
         }
     }
 }

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use types::Timestamp;
-use types::backup::{Line, Release, SavedPath, Snapshot, later_branch, newest, rank};
+use types::backup::{Line, LogPosition, Release, SavedPath, Snapshot, later_branch, newest, rank};
 
 use super::drafts::DRAFT_TAG;
+use super::pieces::{self, Piece};
 use super::{Error, PATHS_DIR, VOLUMES_DIR};
 
 pub(super) const MARK_TAG: &str = "incomplete";
@@ -29,6 +30,8 @@ pub struct Listing {
     pub(crate) unused_marks: Vec<String>,
     /// The IDs of the drafts of each slot.
     pub(crate) drafts: BTreeMap<u64, Vec<String>>,
+    /// The uploads of each piece of a log, from the earliest to the last.
+    pub(super) pieces: BTreeMap<LogPosition, Vec<Piece>>,
     pub(super) lines: Vec<Line>,
 }
 
@@ -59,7 +62,16 @@ impl Listing {
                 drafts.entry(slot).or_default().push(entry.id.clone());
             }
         }
-        Ok(Self {
+        let mut uploads = Vec::from_iter(entries.iter().filter_map(Entry::piece));
+        uploads.sort_by_key(|upload| (upload.until, upload.time));
+        let mut pieces: BTreeMap<LogPosition, Vec<Piece>> = BTreeMap::new();
+        for upload in
+            uploads.into_iter().filter(|upload| marks.remove(upload.id.as_str()).is_none())
+        {
+            pieces.entry(upload.position).or_default().push(upload);
+        }
+        let mut listing = Self {
+            pieces,
             drafts,
             snapshots,
             unreadable: None,
@@ -67,7 +79,12 @@ impl Listing {
             ids,
             replaced,
             unused_marks: marks.into_values().collect(),
-        })
+        };
+        for index in 0..listing.snapshots.len() {
+            let last = listing.pieces_after(&listing.snapshots[index]).pop();
+            listing.snapshots[index].log_until = last.map(|piece| piece.until).unwrap_or_default();
+        }
+        Ok(listing)
     }
 }
 
@@ -108,6 +125,7 @@ pub(super) fn tags_of(snapshot: &Snapshot) -> String {
     if release.is_known() {
         tags.push(format!("deployment={},deployed={}", release.number, release.created_at.0));
     }
+    tags.extend(snapshot.log.is_set().then(|| pieces::tags_of(snapshot.log)));
     tags.join(",")
 }
 
@@ -150,6 +168,30 @@ impl Entry {
         paths.into_iter().map(with_size).collect()
     }
 
+    fn log_position(&self) -> LogPosition {
+        LogPosition {
+            history: self.number("log").unwrap_or(0),
+            piece: self.number("piece").unwrap_or(0),
+        }
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.summary["total_bytes_processed"].as_u64().unwrap_or(0)
+    }
+
+    fn piece(&self) -> Option<Piece> {
+        let position =
+            Some(self.log_position()).filter(|own| own.is_set() && !self.is_repaired())?;
+        let until = Timestamp(self.number("until")?);
+        Some(Piece {
+            id: self.id.clone(),
+            position,
+            time: self.time,
+            until,
+            bytes: self.size_bytes(),
+        })
+    }
+
     /// `None` for a snapshot that a user has added. It is not restored, and does not expire.
     fn snapshot(&self) -> Option<Snapshot> {
         let names =
@@ -163,7 +205,9 @@ impl Entry {
             counter: self.number("counter"),
             swarm: self.tag("swarm")?.to_owned(),
             volumes: names.map(str::to_owned).collect(),
-            size_bytes: self.summary["total_bytes_processed"].as_u64().unwrap_or(0),
+            size_bytes: self.size_bytes(),
+            log: self.log_position(),
+            log_until: Timestamp::default(),
             disk_bytes: self.number("disk").unwrap_or(0),
             is_incomplete: self.is_repaired(),
             is_foreign: false,

@@ -12,14 +12,12 @@ use tokio::sync::SemaphorePermit;
 
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
-use crate::exchange::finish_upload;
 use crate::gzip::Gzip;
 use crate::link::{self, Link};
 use crate::login::Login;
-use crate::state::State;
 use crate::task::{Load, Task};
 use crate::trial::PerSide;
-use crate::upload::{Progress, Stage};
+use crate::upload::{Progress, Stage, UPLOAD_PAUSE, wait_for_expiry};
 
 /// The body of a response: a text of the proxy, or the body from a task. It holds the resources of
 /// the request until it is dropped.
@@ -41,7 +39,7 @@ pub(crate) struct Download {
 /// A task that is responding. Its connection (`link`) later returns to the task's pool through
 /// `load`, or stays with the client through `login` if the client has authenticated on it.
 pub(crate) struct Source {
-    pub(crate) state: &'static State,
+    pub(crate) tracker: &'static tokio_util::task::TaskTracker,
     pub(crate) link: Link,
     pub(crate) load: Load,
     pub(crate) upload: Option<Progress>,
@@ -134,8 +132,12 @@ impl Drop for Download {
         if source.link.has_accepted_upload() {
             // The request stays open until the task has got the whole body.
             let held = (source.load, self.request.take(), self.permit.take());
-            source.state.tracker.spawn(async move {
-                finish_upload(source.link, source.upload.as_ref()).await;
+            source.tracker.spawn(async move {
+                let now = std::time::Instant::now();
+                tokio::select! {
+                    () = source.link.finish_upload() => {}
+                    _ = wait_for_expiry(now, source.upload.as_ref(), Some(UPLOAD_PAUSE)) => {}
+                }
                 drop(held);
             });
         } else if (self.has_ended || source.link.is_end_stream())

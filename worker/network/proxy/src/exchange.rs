@@ -20,11 +20,7 @@ use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::task::{Load, Task};
-use crate::upload::{Progress, Stage, Upload, UploadState};
-
-/// The time for which an upload may pause before the response begins, if the route's timeout is
-/// shorter. Later pauses are not limited, because they are normal for bidirectional streams.
-const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
+use crate::upload::{Progress, Stage, Upload, wait_for_expiry};
 
 /// Time in which the last task that can serve a request must accept a connection. A lost packet or
 /// a full listen queue costs a second or more, until the kernel tries again.
@@ -106,7 +102,13 @@ impl Outgoing {
                     }
                     let login = self.login.take();
                     return Ok(response.map(|()| {
-                        Download::from_task(Source { state, link, load, upload: progress, login })
+                        Download::from_task(Source {
+                            tracker: &state.tracker,
+                            link,
+                            load,
+                            upload: progress,
+                            login,
+                        })
                     }));
                 }
                 Err(failure) => failure,
@@ -210,14 +212,6 @@ async fn wait_for_head(
     Ok(result)
 }
 
-/// Sends the rest of an upload whose response has ended, unless it pauses for too long.
-pub(crate) async fn finish_upload(link: Link, progress: Option<&Progress>) {
-    tokio::select! {
-        () = link.finish_upload() => {}
-        _ = wait_for_expiry(Instant::now(), progress, Some(UPLOAD_PAUSE)) => {}
-    }
-}
-
 fn timeout_of(route: &Route) -> Option<Duration> {
     (route.timeout_ms > 0).then(|| Duration::from_millis(route.timeout_ms))
 }
@@ -232,67 +226,6 @@ async fn connect_deadline(task: &Task, route: &Route, has_alternative: bool) {
         let is_over = tokio::time::Instant::now() >= deadline;
         if is_over || has_alternative || task.is_lost() || task.is_removed() {
             return;
-        }
-    }
-}
-
-/// Waits until the upload has paused for too long, or until `timeout` after its end.
-async fn wait_for_expiry(
-    sent: Instant,
-    progress: Option<&Progress>,
-    timeout: Option<Duration>,
-) -> Refusal {
-    let timeout = timeout.unwrap_or(Duration::MAX);
-    let pause_max = timeout.max(UPLOAD_PAUSE);
-    let without_body = UploadState { stage: Stage::Complete, since: sent };
-    loop {
-        let UploadState { stage, since } = progress.map_or(without_body, |shared| *shared.lock());
-        let (limit, refusal) = match stage {
-            Stage::AwaitsClient => (pause_max, Refusal::SlowUpload),
-            Stage::AwaitsTask => (pause_max, Refusal::Timeout),
-            Stage::Complete => (timeout, Refusal::Timeout),
-            Stage::Broken => return Refusal::InvalidBody,
-        };
-        let left = limit.saturating_sub(tokio::time::Instant::from(since).elapsed());
-        if left.is_zero() {
-            return refusal;
-        }
-        // The upload may end at any moment, which starts the timeout.
-        tokio::time::sleep(left.min(timeout)).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn stalled_upload_blames_the_side_that_pauses() {
-        let timeout = Duration::from_secs(7);
-        for (stage, refusal, limit) in [
-            (Stage::AwaitsClient, Refusal::SlowUpload, UPLOAD_PAUSE),
-            (Stage::AwaitsTask, Refusal::Timeout, UPLOAD_PAUSE),
-            (Stage::Complete, Refusal::Timeout, timeout),
-        ] {
-            let start = tokio::time::Instant::now();
-            let upload = Arc::new(UploadState { stage, since: start.into() }.into());
-            assert_eq!(wait_for_expiry(start.into(), Some(&upload), Some(timeout)).await, refusal);
-            assert_eq!(start.elapsed().as_secs(), limit.as_secs());
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn longer_timeout_of_the_route_also_governs_a_pause_in_the_upload() {
-        let hour = Duration::from_hours(1);
-        for stage in [Stage::AwaitsClient, Stage::AwaitsTask] {
-            for (timeout, hours) in [(Some(hour), 1), (None, 24)] {
-                let start = tokio::time::Instant::now();
-                let upload = Arc::new(UploadState { stage, since: start.into() }.into());
-                let expiry = wait_for_expiry(start.into(), Some(&upload), timeout);
-                let expired = tokio::time::timeout(24 * hour, expiry).await;
-                assert_eq!(expired.is_ok(), timeout.is_some());
-                assert_eq!(start.elapsed().as_secs(), hours * hour.as_secs());
-            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::Version;
@@ -12,6 +12,10 @@ use parking_lot::Mutex;
 
 use crate::headers;
 use crate::refusal::Refusal;
+
+/// The time for which an upload may pause before the response begins, if the route's timeout is
+/// shorter. Later pauses are not limited, because they are normal for bidirectional streams.
+pub(crate) const UPLOAD_PAUSE: Duration = Duration::from_secs(60);
 
 /// The body of a request. The default is empty.
 #[derive(Default)]
@@ -96,5 +100,66 @@ impl Body for Upload {
 
     fn size_hint(&self) -> SizeHint {
         self.body.as_ref().map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
+    }
+}
+
+/// Waits until the upload has paused for too long, or until `timeout` after its end.
+pub(crate) async fn wait_for_expiry(
+    sent: Instant,
+    progress: Option<&Progress>,
+    timeout: Option<Duration>,
+) -> Refusal {
+    let timeout = timeout.unwrap_or(Duration::MAX);
+    let pause_max = timeout.max(UPLOAD_PAUSE);
+    let without_body = UploadState { stage: Stage::Complete, since: sent };
+    loop {
+        let UploadState { stage, since } = progress.map_or(without_body, |shared| *shared.lock());
+        let (limit, refusal) = match stage {
+            Stage::AwaitsClient => (pause_max, Refusal::SlowUpload),
+            Stage::AwaitsTask => (pause_max, Refusal::Timeout),
+            Stage::Complete => (timeout, Refusal::Timeout),
+            Stage::Broken => return Refusal::InvalidBody,
+        };
+        let left = limit.saturating_sub(tokio::time::Instant::from(since).elapsed());
+        if left.is_zero() {
+            return refusal;
+        }
+        // The upload may end at any moment, which starts the timeout.
+        tokio::time::sleep(left.min(timeout)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_upload_blames_the_side_that_pauses() {
+        let timeout = Duration::from_secs(7);
+        for (stage, refusal, limit) in [
+            (Stage::AwaitsClient, Refusal::SlowUpload, UPLOAD_PAUSE),
+            (Stage::AwaitsTask, Refusal::Timeout, UPLOAD_PAUSE),
+            (Stage::Complete, Refusal::Timeout, timeout),
+        ] {
+            let start = tokio::time::Instant::now();
+            let upload = Arc::new(UploadState { stage, since: start.into() }.into());
+            assert_eq!(wait_for_expiry(start.into(), Some(&upload), Some(timeout)).await, refusal);
+            assert_eq!(start.elapsed().as_secs(), limit.as_secs());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn longer_timeout_of_the_route_also_governs_a_pause_in_the_upload() {
+        let hour = Duration::from_hours(1);
+        for stage in [Stage::AwaitsClient, Stage::AwaitsTask] {
+            for (timeout, hours) in [(Some(hour), 1), (None, 24)] {
+                let start = tokio::time::Instant::now();
+                let upload = Arc::new(UploadState { stage, since: start.into() }.into());
+                let expiry = wait_for_expiry(start.into(), Some(&upload), timeout);
+                let expired = tokio::time::timeout(24 * hour, expiry).await;
+                assert_eq!(expired.is_ok(), timeout.is_some());
+                assert_eq!(start.elapsed().as_secs(), hours * hour.as_secs());
+            }
+        }
     }
 }

@@ -177,7 +177,7 @@ mod tests {
             (block, mknod, 8, 0, permitted),
             (block, read, 8, 0, denied),
             (block, read, 1, 3, denied),
-            (character, read, 10, 229, denied),    // fuse
+            (character, read, 10, 229, denied),            // fuse
             (character, read | write, 10, 200, permitted), // tun
             (character, read, 10, 232, permitted),
             (character, write, 10, 232, denied),

@@ -11,7 +11,7 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output::{self, human};
 use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
-use types::backup::{Origin, Snapshot, newest};
+use types::backup::{BackupView, Origin, Snapshot, newest};
 use types::volume::is_valid_volume_name;
 use types::{Service, Task, TaskState, Timestamp};
 
@@ -62,7 +62,9 @@ impl Restore {
             last_confirmed(connection, name, number).await?
         };
         let mut changes = Changes::default();
-        if let Some(snapshot) = chosen.as_ref().filter(|_| !self.copy) {
+        if let Some(snapshot) =
+            &self.moment(connection, name, chosen.clone()).await?.filter(|_| !self.copy)
+        {
             // The data may be needed urgently, so a failure here does not prevent the restore.
             match Box::pin(changes_since(connection, &service, number, snapshot)).await {
                 Ok(found) => changes = found,
@@ -72,7 +74,7 @@ impl Restore {
             }
         }
         changes.lines(request.repeats_migrations).into_iter().for_each(output::note);
-        let warning = question(&format!("{name}.{number}"), chosen.as_ref(), Timestamp::now());
+        let warning = question(&format!("{name}.{number}"), chosen.as_ref(), self.time);
         let mut warnings = Vec::from_iter(asks.then_some(warning));
         if !self.no_paths {
             request.paths = paths_to_restore(connection, &service, number, chosen.as_ref()).await?;
@@ -90,6 +92,24 @@ impl Restore {
             return Err(Error::Failed(format!("{name} was not restored")));
         }
         Ok(changes)
+    }
+
+    /// The snapshot, with the time to which the log continues it. `None` if that is its end, which
+    /// lacks no change.
+    async fn moment(
+        &self,
+        connection: &Connection,
+        service: &str,
+        snapshot: Option<Snapshot>,
+    ) -> Result<Option<Snapshot>, Error> {
+        if let Some(time) = self.time {
+            return Ok(Some(Snapshot { id: "log".to_owned(), time, ..Snapshot::default() }));
+        }
+        let views = ls::list(connection).await?.backups;
+        let has_log = |view: &BackupView| {
+            view.service == service && view.is_lost && view.record.result.log.is_set()
+        };
+        Ok(snapshot.filter(|_| self.snapshot.is_some() || !views.iter().any(has_log)))
     }
 
     /// Selects the snapshot in the repository, and completes the request with it.
@@ -110,7 +130,13 @@ impl Restore {
             }
             listed => listed?,
         };
-        let chosen = select(&snapshots, number, &request.snapshot);
+        let chosen = match self.time.filter(|_| self.snapshot.is_none()) {
+            // The node selects it, once the repository has the whole log. This one has the same volumes.
+            Some(time) => snapshots
+                .iter()
+                .find(|own| own.slot == number && own.time <= time && own.log.is_set()),
+            None => select(&snapshots, number, &request.snapshot),
+        };
         if let Some(snapshot) = chosen {
             if snapshot.is_incomplete {
                 output::note(format!("warning: snapshot {} is incomplete", snapshot.short_id()));
@@ -123,7 +149,9 @@ impl Restore {
             let volumes = present_names(snapshot, &self.rename_volume).map_err(Error::Usage)?;
             request.origin = Some((&Origin { service: source.to_owned(), volumes }).into());
             // A backup may end while the user thinks, and contain the mistake that is to be undone.
-            request.snapshot.clone_from(&snapshot.id);
+            if self.time.is_none() {
+                request.snapshot.clone_from(&snapshot.id);
+            }
         } else if has_other_names {
             return Err(Error::Failed(format!(
                 "no single snapshot matches: select one of `swarmctl backup ls {source}` with --snapshot"
@@ -298,13 +326,14 @@ fn present_names(
     Ok(names)
 }
 
-fn question(task: &str, snapshot: Option<&Snapshot>, now: Timestamp) -> String {
-    let source = match snapshot {
-        Some(snapshot) => {
-            let age = human::ago(now, snapshot.time).to_lowercase();
-            format!("snapshot {} ({age})", snapshot.short_id())
+fn question(task: &str, snapshot: Option<&Snapshot>, time: Option<Timestamp>) -> String {
+    let age = |time| human::ago(Timestamp::now(), time).to_lowercase();
+    let source = match (time, snapshot) {
+        (Some(time), _) => format!("its commits until {time} ({})", age(time)),
+        (None, Some(snapshot)) => {
+            format!("snapshot {} ({})", snapshot.short_id(), age(snapshot.time))
         }
-        None => "a snapshot of unknown age".to_owned(),
+        (None, None) => "a snapshot of unknown age".to_owned(),
     };
     format!("{task} is running. It will restart with {source}, without what it has written since.")
 }

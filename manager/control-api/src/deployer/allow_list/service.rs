@@ -155,7 +155,8 @@ impl AllowList<'_> {
     /// A repository is named after its service, and a restore replaces volumes by their names.
     /// `shop_x_db` could also be the name of either in the stack `shop_x`.
     fn check_backup(&mut self, spec: &ServiceSpec, settings: BackupSettings) {
-        let BackupSettings { every: _, keep: _, pause: _, is_in_place: _, failover } = settings;
+        let BackupSettings { every: _, keep: _, pause: _, is_in_place: _, omits_log: _, failover } =
+            settings;
         let is_only_ours = |name: &str| {
             let suffix = self.suffix(name).map(|rest| rest.replace("{{.Task.Slot}}", ""));
             suffix.is_some_and(|rest| !rest.contains(['_', '{']))

@@ -89,6 +89,7 @@ fn from_snapshot(draft: &Draft<'_>, order: ReturnOrder) -> Result<VolumeMove, Er
         kind: RestoreKind::Replace,
         repeats_migrations: false,
         paths: &[],
+        replay: None,
     };
     let id = draft.api.new_move_id();
     let mut moving = scheduler::plan_restore(&draft.state, &request, id, draft.now)

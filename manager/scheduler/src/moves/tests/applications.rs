@@ -157,6 +157,7 @@ fn restores_bring_a_group_to_one_node_and_each_volume_once() {
             origin: None,
             to: to.map(NodeId::from_number),
             kind: RestoreKind::SwitchedOff,
+            replay: None,
         };
         plan_restore(&world.state, &request, 7, Timestamp::default())
     };

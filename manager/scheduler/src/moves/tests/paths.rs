@@ -17,6 +17,7 @@ impl World {
             kind: RestoreKind::SwitchedOff,
             repeats_migrations: false,
             paths: &paths,
+            replay: None,
         };
         let now = Timestamp::from_secs(NOW_SECS);
         let planned = plan_restore(&self.state, &request, number.into(), now)?;
@@ -98,6 +99,7 @@ fn failover_leaves_the_volumes_of_a_service_that_a_path_ties_to_its_node() {
             kind: RestoreKind::Failover,
             repeats_migrations: true,
             paths: &[],
+            replay: None,
         };
         let planned = plan_restore(&world.state, &request, 1, Timestamp::from_secs(NOW_SECS));
         assert_eq!(planned.err().as_deref(), expected, "{sources}");

@@ -52,6 +52,7 @@ impl World {
             kind,
             repeats_migrations: true,
             paths: &[],
+            replay: None,
         };
         let planned =
             plan_restore(&self.state, &request, 7, Timestamp::from_secs(NOW_SECS)).unwrap();
@@ -171,6 +172,7 @@ fn restore_takes_the_volumes_that_the_snapshot_has() {
             kind,
             repeats_migrations: true,
             paths: &[],
+            replay: None,
         };
         plan_restore(&world.state, &request, 7, Timestamp::default())
     };
@@ -388,6 +390,7 @@ fn requests_have_the_effects_of_the_table() {
             origin: None,
             to: None,
             kind: RestoreKind::Replace,
+            replay: None,
         };
         let restored = plan_restore(&world.state, &restore, new_id, now);
         assert_eq!(effect(restored), Event::Restore.effect(state), "{state:?}");
@@ -413,4 +416,35 @@ fn service_never_creates_a_volume_of_which_another_has_a_backup() {
     world.apply(vec![Action::Create(task(2, 2, &spec).into())]);
     world.plan_at(NOW_SECS);
     assert!(world.task(2).status.err.contains("has a backup but is on no node"));
+}
+
+#[test]
+fn log_goes_to_another_node_that_works_and_only_its_holder_speaks_for_it() {
+    use crate::logs::{select_receiver, store_report};
+    use types::backup::{LogPosition, LogRecord, LogReport};
+    let mut world = World::with_backup();
+    let mut log = LogRecord::default();
+    let select = |world: &World, log: &mut LogRecord, expected| {
+        select_receiver(&world.state, log, world.task(1));
+        assert_eq!(log.receiver, Some(NodeId::from_number(expected)));
+    };
+    let report = |history, is_unfit: bool| LogReport {
+        position: LogPosition { history, piece: 0 },
+        is_receiving: !is_unfit,
+        is_unfit,
+        ..LogReport::default()
+    };
+    select(&world, &mut log, 2);
+    store_report(&mut log, NodeId::from_number(2), report(7, false));
+    store_report(&mut log, NodeId::from_number(3), report(8, true));
+    select(&world, &mut log, 2);
+    store_report(&mut log, NodeId::from_number(2), report(7, true));
+    select(&world, &mut log, 3);
+    assert_eq!((log.holder, log.report.position.history), (Some(NodeId::from_number(2)), 7));
+    world.set_state(3, NodeState::Down);
+    select(&world, &mut log, 2);
+    world.set_state(2, NodeState::Down);
+    select(&world, &mut log, 1);
+    world.set_state(3, NodeState::Ready);
+    select(&world, &mut log, 3);
 }

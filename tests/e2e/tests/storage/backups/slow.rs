@@ -2,6 +2,7 @@
 
 mod copies;
 mod health;
+mod log;
 mod postgres;
 
 use std::time::{Duration, Instant};

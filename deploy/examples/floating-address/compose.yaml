@@ -5,7 +5,6 @@ services:
   keepalived:
     build: .
     restart: always
-    init: true
     network_mode: host
     cap_add: [NET_ADMIN, NET_RAW]
     mem_limit: 64m

@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 const SETUP: &str = r#"playground swarm; swarmctl node promote machine-2 machine-3; playground floating-address
 swarmctl service create -q --name site --replicas 3 --init --route site,tls=off busybox:1.37 sh -c 'echo > index.html; exec httpd -f'
-cd floating-address; ADDRESS=10.0.0.100 MANAGERS='10.0.0.1 10.0.0.2 10.0.0.3' swarmctl deploy
+cd floating-address; ADDRESS=10.0.0.100 MANAGERS='10.0.0.1 10.0.0.3 10.0.0.4' swarmctl deploy
 until curl -fs -H 'Host: site' http://10.0.0.100; do sleep 0.1; done"#;
 const POWER_CUT: &str = r#"for node in machine-1 machine-2 machine-3; do ! ssh -n $node busybox ip address | grep -q ' 10.0.0.100/' || break; done
 playground power-off $node; sleep 6; playground power-on $node

@@ -65,12 +65,16 @@ fn is_password(path: &str, text: &str, name: &str) -> bool {
     let option = before.split_whitespace().rfind(|word| word.contains(char::is_alphanumeric));
     let names = format!("{key} {} {name}", option.unwrap_or_default()).to_ascii_uppercase();
     let mut words = names.split(|character: char| !character.is_ascii_alphanumeric());
+    let is_in_url = text.contains(&format!(":${{{name}}}@"));
     let is_given_to_program =
         [".environment.", ".command", ".entrypoint"].iter().any(|part| path.contains(part));
     is_given_to_program
         && !(before.ends_with("-${") || names.contains("MAIL") || names.contains("SMTP"))
-        && words
-            .any(|word| word.contains("PASSW") || matches!(word, "PASS" | "REQUIREPASS" | "SECRET"))
+        && (is_in_url
+            || key.ends_with("_PWD")
+            || words.any(|word| {
+                word.contains("PASSW") || matches!(word, "PASS" | "REQUIREPASS" | "SECRET")
+            }))
 }
 
 /// Reports the variables that have lost their values, and returns the fingerprints of those with one.
@@ -102,6 +106,8 @@ mod tests {
             ("environment.POSTGRES_PASSWORD", "${PW}", "PW", true),
             ("environment.0", "MYSQL_ROOT_PASSWORD=$ROOT", "ROOT", true),
             ("environment.URL", "postgres://app:${DB_PASS}@db", "DB_PASS", true),
+            ("environment.URL", "postgres://app:${X}@db", "X", true),
+            ("environment.MYSQL_PWD", "${X}", "X", true),
             ("command", "redis-server --requirepass \"${KEY}\"", "KEY", true),
             ("environment.JWT_SECRET", "${JWT}", "JWT", true),
             ("command", "serve --password x --name ${NAME}", "NAME", false),

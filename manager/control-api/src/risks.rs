@@ -81,6 +81,7 @@ impl ControlApi {
             found.extend(routes::bypassed(write, old, new));
             if self.may_lack_port_addresses {
                 found.extend(routes::database_ports(old, new));
+                found.extend(routes::empty_passwords(old, new));
             }
             found.extend(settings::ineffective_labels(old, new));
             found.extend(settings::misplaced_labels(old, new));

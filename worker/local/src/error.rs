@@ -46,9 +46,9 @@ pub enum Error {
     )]
     SecondServer { service: String, data: String },
     #[error(
-        "volume {volume} starts empty, although project {project} seems to have run the same files: to \
-         continue with its data, write \"name: {project}\" in the Compose file, or accept that with the \
-         label swarm.accept=left-data"
+        "volume {volume} starts empty, although project {project} seems to have run the same files: if \
+         this is another application, give the service the label swarm.accept=left-data; only if you have \
+         renamed the directory, write \"name: {project}\" in the Compose file"
     )]
     Renamed { volume: String, project: String },
     /// Another request removes the container.

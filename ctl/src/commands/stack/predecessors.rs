@@ -4,6 +4,7 @@
 mod docker;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use compose::Project;
@@ -16,10 +17,10 @@ use proto::control::GetNodeRequest;
 use proto::daemon::{FindDockerProjectRequest, FindDockerProjectResponse};
 use proto::local::{Container, ListRequest, State};
 use tokio::time::timeout;
-use types::local::PROJECT_LABEL;
+use types::local::{DIRECTORY_LABEL, PROJECT_LABEL};
 use types::node::NodeState;
 use types::risk::{Risk, RiskKind};
-use types::{Node, NodeId, ServiceSpec};
+use types::{Node, NodeId, ServiceSpec, StackSpec};
 
 use self::docker::{Machine, Mounts};
 use super::failure::list;
@@ -81,6 +82,7 @@ impl Predecessors {
                 continue;
             };
             let risk = describe(&spec.name, &hostname, &containers);
+            let risk = risk.or_else(|| of_renamed(&spec, &project.directory, &containers));
             found.risks.extend(risk.filter(|_| deployed.is_empty()));
             let place = format!("node {hostname}");
             local_ports::warnings(&ports, &containers, &place).iter().for_each(output::note);
@@ -162,6 +164,23 @@ async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Conta
     Ok(connection.on_node(node.id.as_str()).local_containers()?.list(request).await?.containers)
 }
 
+/// The risk if Compose has run a volume of the stack in a directory beside `directory` that is now gone.
+fn of_renamed(stack: &StackSpec, directory: &Path, containers: &[Container]) -> Option<Risk> {
+    let mounts = stack.services.iter().flat_map(|service| &service.task.container.mounts);
+    let endings = mounts.filter_map(|mount| mount.source.strip_prefix(&stack.name));
+    containers.iter().find_map(|container| {
+        let project = container.labels.get(PROJECT_LABEL).filter(|name| **name != stack.name)?;
+        let earlier = Path::new(container.labels.get(DIRECTORY_LABEL)?);
+        let mut names = endings.clone().map(|ending| format!("{project}{ending}"));
+        let volume = names.find(|name| container.mounts.contains(name))?;
+        let problem =
+            format!("stack {} starts without volume {volume} of a renamed directory", stack.name);
+        let remedy = format!("to continue with its data, write \"name: {project}\" in the file");
+        (earlier.parent() == directory.parent() && !earlier.exists())
+            .then(|| Risk::new(RiskKind::LeftData, "", &volume, problem, &remedy))
+    })
+}
+
 fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Risk> {
     let own = containers.iter().filter(|container| {
         let project = container.labels.get(PROJECT_LABEL);
@@ -202,6 +221,30 @@ fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Ris
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn project_of_a_directory_that_is_gone_keeps_its_data() {
+        let mut service = ServiceSpec::default();
+        let mount =
+            types::container_spec::Mount { source: "new_data".into(), ..Default::default() };
+        std::sync::Arc::make_mut(&mut service.task).container.mounts.push(mount);
+        let stack =
+            StackSpec { name: "new".into(), services: vec![service], ..StackSpec::default() };
+        for (earlier, volume, expected) in [
+            ("/gone", "old_data", true),
+            ("/gone", "old_cache", false),
+            ("/usr", "old_data", false),
+            ("/laptop/gone", "old_data", false),
+        ] {
+            let labels = [(PROJECT_LABEL, "old"), (DIRECTORY_LABEL, earlier)];
+            let containers = [Container {
+                labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+                mounts: vec![volume.to_owned()],
+                ..Container::default()
+            }];
+            assert_eq!(of_renamed(&stack, Path::new("/new"), &containers).is_some(), expected);
+        }
+    }
 
     #[test]
     fn project_with_the_name_of_the_stack_is_reported_with_its_mounts() {

@@ -66,7 +66,11 @@ pub(super) async fn find(
             Some((earlier, present)) => earlier == present,
             None => programs(old, services) == programs(&new.name, &new.services),
         };
-        let is_here = earlier.inode.is_some() && earlier.inode == notes.inode;
+        let is_here = match earlier.inode {
+            Some(inode) => Some(inode) == notes.inode,
+            // Docker's client leaves no notes.
+            None => new.services.iter().any(|own| services.iter().any(|other| is_twin(own, other))),
+        };
         if is_here || (is_elsewhere && source == NameSource::Directory) {
             let name = &new.name;
             let problem = format!(
@@ -80,6 +84,16 @@ pub(super) async fn find(
         }
     }
     Ok(None)
+}
+
+/// Whether both run one program with the same variables on mounts with the same targets.
+fn is_twin(first: &ServiceSpec, second: &ServiceSpec) -> bool {
+    let [first, second] = [first, second].map(|service| {
+        let container = &service.task.container;
+        let targets = BTreeSet::from_iter(container.mounts.iter().map(|mount| &mount.target));
+        (program(&container.image), BTreeSet::from_iter(&container.env), targets)
+    });
+    first == second && !first.2.is_empty()
 }
 
 /// Whether `new` has a volume with the same name and target as the stack `old`.

@@ -152,7 +152,9 @@ fn open_aliases(state: &State, spec: &ServiceSpec) -> Vec<[String; 2]> {
     let mut pairs = vec![];
     for route in routes.iter().filter(|route| route.is_protected()) {
         let covers = |other: &&Route| Path::new(&route.path).starts_with(&other.path);
-        let open = routes.iter().filter(covers).filter(|other| {
+        let overlaps =
+            |other: &&Route| covers(other) || Path::new(&other.path).starts_with(&route.path);
+        let open = routes.iter().filter(overlaps).filter(|other| {
             // The longest path of a host gets the request.
             let mut of_host = routes.iter().filter(|next| next.host == other.host).filter(covers);
             other.host != route.host
@@ -169,8 +171,12 @@ fn open_aliases(state: &State, spec: &ServiceSpec) -> Vec<[String; 2]> {
 /// The ports of databases that a stack newly publishes through Docker's API. `docker stack deploy`
 /// sends `127.0.0.1:5432:5432` as `5432:5432`, so the user may have meant the loopback address.
 pub(super) fn database_ports(old: Option<&Service>, new: &Service) -> Vec<Risk> {
-    /// MySQL, PostgreSQL, Redis, Elasticsearch, Memcached and MongoDB.
-    const DATABASES: [u16; 6] = [3306, 5432, 6379, 9200, 11211, 27017];
+    /// SQL Server, Oracle, etcd, MySQL, PostgreSQL, RabbitMQ, CouchDB, Redis, PgBouncer, Neo4j, InfluxDB,
+    /// ClickHouse, Cassandra, Elasticsearch, Memcached, CockroachDB and MongoDB.
+    const DATABASES: [u16; 17] = [
+        1433, 1521, 2379, 3306, 5432, 5672, 5984, 6379, 6432, 7687, 8086, 8123, 9042, 9200, 11211,
+        26257, 27017,
+    ];
     let open = |service: &Service| {
         let ports = service.spec.endpoint.ports.iter();
         let named = ports.filter(|port| port.published_port != 0 && port.host_ip.is_none());
@@ -190,6 +196,31 @@ pub(super) fn database_ports(old: Option<&Service>, new: &Service) -> Vec<Risk> 
     };
     let added = &open(new) - &old.map(open).unwrap_or_default();
     added.into_iter().filter(|_| new.spec.labels.contains_key(STACK_LABEL)).map(to_risk).collect()
+}
+
+/// The passwords of databases that are newly empty in a stack of Docker's client, which sends a variable
+/// that is not set in the same way.
+pub(super) fn empty_passwords(old: Option<&Service>, new: &Service) -> Vec<Risk> {
+    let is_new =
+        |entry: &&String| old.is_none_or(|old| !old.spec.task.container.env.contains(entry));
+    let entries = new.spec.task.container.env.iter().filter(is_new);
+    let names = entries.filter_map(|entry| entry.strip_suffix('=')).filter(|name| {
+        ["POSTGRES", "MYSQL", "MARIADB", "MONGO"].iter().any(|server| name.starts_with(server))
+            && name.ends_with("PASSWORD")
+            && !name.contains(['=', ' '])
+            && new.spec.labels.contains_key(STACK_LABEL)
+    });
+    let to_risk = |name| {
+        let problem = format!("service {} has an empty {name}", new.spec.name);
+        risk(
+            RiskKind::Unprotected,
+            new,
+            name,
+            problem,
+            "export its variable, because Docker's client reads no .env",
+        )
+    };
+    names.map(to_risk).collect()
 }
 
 /// The name and the port of each protected route whose port is published beyond the loopback.

@@ -71,3 +71,16 @@ async fn database_port_of_a_stack_is_a_risk_if_the_client_drops_addresses() {
         assert_eq!(summary(&api.create_service(spec).await.unwrap().risks), expected);
     }
 }
+
+#[tokio::test]
+async fn empty_password_of_a_database_is_a_risk_if_the_client_hides_unset_variables() {
+    for (entry, expected) in
+        [("MYSQL_ROOT_PASSWORD=", 1), ("MYSQL_PASSWORD=a=", 0), ("SMTP_PASSWORD=", 0)]
+    {
+        let mut spec = spec("shop_db", "");
+        spec.labels.insert(STACK_LABEL.into(), "shop".into());
+        Arc::make_mut(&mut spec.task).container.env.push(entry.into());
+        let created = swarm().await.api.for_docker_spec().create_service(spec).await.unwrap();
+        assert_eq!(created.risks.len(), expected, "{entry}");
+    }
+}

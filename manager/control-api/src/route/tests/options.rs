@@ -112,7 +112,8 @@ async fn opening_a_protected_path_is_a_risk() {
         ("a.test,allow=::1", "a.test,allow=::1 www.a.test", Some("visitors of www.a.test")),
         ("a.test,allow=::1", "a.test,allow=::1 www.a.test,redirect=a.test", None),
         ("a.test,allow=::1", "a.test,allow=::1 b.test", Some("visitors of b.test")),
-        ("a.test,allow=::1", "a.test,allow=::1 c.test,port=81 d.test/x", None),
+        ("a.test,allow=::1", "a.test,allow=::1 c.test,port=81 d.test/x,allow=all", None),
+        ("a.test,allow=::1", "a.test,allow=::1 d.test/x", Some("visitors of d.test/x")),
     ] {
         let Fixture { api, .. } = with_ingress().await;
         let web = api.create_service(routed("web", before)).await.unwrap().service;

@@ -27,6 +27,7 @@ mod volume_owners;
 mod worker;
 
 // `swarmd` reaches the components of a worker through these re-exports, some as whole crates.
+pub use agent::Options;
 pub use agent::{
     Announcement, AnnouncementService, ContainerPermissions, DialError, Files, ManagerDialer,
     NodeEvents, NodeNotice,
@@ -52,4 +53,4 @@ pub use registry;
 pub use runtime::ProgramSource;
 pub use runtime::user_namespace::IdRange;
 pub use volume::{PluginOptions, VolumeStore};
-pub use worker::{Parts, Worker};
+pub use worker::Worker;

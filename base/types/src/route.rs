@@ -178,12 +178,6 @@ impl Route {
         }
     }
 
-    /// Whether it has options beyond the [basic ones](Self::basic).
-    #[must_use]
-    pub fn has_later_options(&self) -> bool {
-        *self != self.basic()
-    }
-
     /// Host and path, which identify it.
     #[must_use]
     pub fn name(&self) -> String {

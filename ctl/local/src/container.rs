@@ -33,6 +33,7 @@ pub use ls::is_running;
 use crate::{attach, commit, cp, diff, exec, export, logs, stats, top, wait};
 
 /// The subcommands of `swarmctl container`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum Command {
     #[command(flatten)]
@@ -45,6 +46,7 @@ pub enum Command {
 }
 
 /// Subcommands that also exist at the top level. Large flags and futures are boxed.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum SharedCommand {
     Attach(attach::Attach),
@@ -72,60 +74,10 @@ pub enum SharedCommand {
 }
 
 /// The container commands at the top level: the shared ones, and `ps`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum TopCommand {
     #[command(flatten)]
     Shared(SharedCommand),
     Ps(ls::Ps),
-}
-
-impl Command {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Shared(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Prune(command) => command.run(host).await,
-            Self::Update(command) => command.run(host).await,
-        }
-    }
-}
-
-impl SharedCommand {
-    async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Attach(command) => command.run(host).await,
-            Self::Commit(command) => command.run(host).await,
-            Self::Cp(command) => Box::pin(command.run(host)).await,
-            Self::Create(command) => Box::pin(command.run(host)).await,
-            Self::Diff(command) => command.run(host).await,
-            Self::Exec(command) => command.run(host).await,
-            Self::Export(command) => command.run(host).await,
-            Self::Kill(command) => command.run(host).await,
-            Self::Logs(command) => command.run(host).await,
-            Self::Pause(command) => command.run(host).await,
-            Self::Port(command) => command.run(host).await,
-            Self::Rename(command) => command.run(host).await,
-            Self::Restart(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Run(command) => Box::pin(command.run(host)).await,
-            Self::Start(command) => command.run(host).await,
-            Self::Stats(command) => command.run(host).await,
-            Self::Stop(command) => command.run(host).await,
-            Self::Top(command) => command.run(host).await,
-            Self::Unpause(command) => command.run(host).await,
-            Self::Wait(command) => command.run(host).await,
-        }
-    }
-}
-
-impl TopCommand {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Shared(command) => command.run(host).await,
-            Self::Ps(command) => command.run(host).await,
-        }
-    }
 }

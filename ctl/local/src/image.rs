@@ -26,6 +26,7 @@ pub(crate) use pull::{pull, user_credentials};
 pub(crate) use push::Push;
 
 /// The subcommands of `swarmctl image`. `Build` is boxed, because its flags and future are large.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum Command {
     #[command(flatten)]
@@ -42,6 +43,7 @@ pub enum Command {
 }
 
 /// Subcommands that also exist at the top level.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum SharedCommand {
     History(history::History),
@@ -54,51 +56,11 @@ pub enum SharedCommand {
 }
 
 /// The image commands that work without the word `image`, such as `swarmctl rmi`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum TopCommand {
     #[command(flatten)]
     Shared(SharedCommand),
     Images(ls::Ls),
     Rmi(rm::Rm),
-}
-
-impl Command {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Shared(command) => command.run(host).await,
-            Self::Build(command) => Box::pin(command.run(host)).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Prune(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Sign(command) => command.run(host).await,
-            Self::Verify(command) => command.run(host).await,
-        }
-    }
-}
-
-impl SharedCommand {
-    async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::History(command) => command.run(host).await,
-            Self::Import(command) => command.run(host).await,
-            Self::Load(command) => command.run(host).await,
-            Self::Pull(command) => command.run(host).await,
-            Self::Push(command) => command.run(host).await,
-            Self::Save(command) => command.run(host).await,
-            Self::Tag(command) => command.run(host).await,
-        }
-    }
-}
-
-impl TopCommand {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Shared(command) => command.run(host).await,
-            Self::Images(command) => command.run(host).await,
-            Self::Rmi(command) => command.run(host).await,
-        }
-    }
 }

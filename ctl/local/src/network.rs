@@ -14,6 +14,7 @@ use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 
 /// The subcommands of `swarmctl network`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Connect(connect::Connect),
@@ -26,20 +27,4 @@ pub enum Command {
     #[command(alias = "remove")]
     Rm(rm::Rm),
     Verify(verify::Verify),
-}
-
-impl Command {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Connect(command) => command.run(host).await,
-            Self::Create(command) => command.run(host).await,
-            Self::Disconnect(command) => command.run(host).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Prune(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Verify(command) => command.run(host).await,
-        }
-    }
 }

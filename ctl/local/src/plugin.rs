@@ -13,6 +13,7 @@ use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 
 /// The subcommands of `swarmctl plugin`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Disable(disable::Disable),
@@ -24,19 +25,4 @@ pub enum Command {
     #[command(alias = "remove")]
     Rm(rm::Rm),
     Set(set::Set),
-}
-
-impl Command {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Disable(command) => command.run(host).await,
-            Self::Enable(command) => command.run(host).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Install(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Set(command) => command.run(host).await,
-        }
-    }
 }

@@ -24,6 +24,7 @@ use selection::volume::Candidate;
 use types::volume_owner::Ownership;
 
 /// The subcommands of `swarmctl volume`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Create(create::Create),
@@ -40,25 +41,6 @@ pub enum Command {
     Rm(rm::Rm),
     Trash(trash::TrashCommand),
     Update(update::Update),
-}
-
-impl Command {
-    #[boxed::local_future]
-    pub async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Create(command) => command.run(host).await,
-            Self::Export(command) => command.run(host).await,
-            Self::Import(command) => command.run(host).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Move(command) => command.run(host).await,
-            Self::Prune(command) => command.run(host).await,
-            Self::Restore(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Trash(command) => command.run(host).await,
-            Self::Update(command) => command.run(host).await,
-        }
-    }
 }
 
 /// The properties of a volume that filters compare.

@@ -28,6 +28,7 @@ use super::context::{save, to_one_line};
 const NO_DOCKER_API: &str = "a deployer cannot use Docker's API: remove --docker-certs";
 
 /// The subcommands of `swarmctl client`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Create(Create),
@@ -35,18 +36,6 @@ pub(crate) enum Command {
     Renew(Renew),
     Rm(Rm),
     Update(Update),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Create(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Renew(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Update(command) => command.run(host).await,
-        }
-    }
 }
 
 /// Permissions of a client. The variants have no doc comments, which clap would add to the help.

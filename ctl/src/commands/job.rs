@@ -11,6 +11,7 @@ use ctl_client::service_logs;
 use crate::commands::service::ps;
 
 /// The subcommands of `swarmctl job`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Fetch the logs of a job
@@ -26,15 +27,4 @@ pub(crate) enum Command {
   swarmctl job ps --no-trunc backup migrate")]
     Ps(ps::Ps),
     Run(run::Run),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Logs(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Ps(command) => command.run(host).await,
-            Self::Run(command) => command.run(host).await,
-        }
-    }
 }

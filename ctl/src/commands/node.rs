@@ -17,6 +17,7 @@ use ctl_client::error::Error;
 use ctl_fleet::{add, reboot};
 
 /// The subcommands of `swarmctl node`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Abandon(abandon::Abandon),
@@ -31,21 +32,4 @@ pub(crate) enum Command {
     #[command(alias = "remove")]
     Rm(rm::Rm),
     Update(update::Update),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Abandon(command) => command.run(host).await,
-            Self::Add(command) => command.run(host).await,
-            Self::Demote(command) => command.run(host).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Promote(command) => command.run(host).await,
-            Self::Ps(command) => command.run(host).await,
-            Self::Reboot(command) => command.run(host).await,
-            Self::Rm(command) => Box::pin(command.run(host)).await,
-            Self::Update(command) => command.run(host).await,
-        }
-    }
 }

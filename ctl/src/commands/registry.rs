@@ -63,22 +63,13 @@ impl ImageFlags {
 }
 
 /// The subcommands of `swarmctl registry`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Login(SwarmLogin),
     Logout(SwarmLogout),
     #[command(alias = "list")]
     Ls(Ls),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Login(command) => command.run(host).await,
-            Self::Logout(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-        }
-    }
 }
 
 /// Log in all nodes of the swarm to a registry

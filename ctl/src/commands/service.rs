@@ -37,6 +37,7 @@ pub(crate) use restore::release::last_snapshots_of;
 pub(crate) use wait::{Operation, WaitFlags};
 
 /// The subcommands of `swarmctl service`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Create(Box<create::Create>),
@@ -56,27 +57,4 @@ pub(crate) enum Command {
     Run(run::Run),
     Scale(scale::Scale),
     Update(Box<update::Update>),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        // The futures of some commands are large, so they are boxed.
-        match self {
-            Self::Create(command) => Box::pin(command.run(host)).await,
-            Self::Exec(command) => Box::pin(command.run(host)).await,
-            Self::History(command) => command.run(host).await,
-            Self::Inspect(command) => command.run(host).await,
-            Self::Logs(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Promote(command) => Box::pin(command.run(host)).await,
-            Self::Ps(command) => command.run(host).await,
-            Self::Restore(command) => Box::pin(command.run(host)).await,
-            Self::Rebalance(command) => Box::pin(command.run(host)).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Rollback(command) => command.run(host).await,
-            Self::Run(command) => Box::pin(command.run(host)).await,
-            Self::Scale(command) => command.run(host).await,
-            Self::Update(command) => Box::pin(command.run(host)).await,
-        }
-    }
 }

@@ -51,6 +51,7 @@ use types::stack::STACK_LABEL;
 
 /// The subcommands of `swarmctl stack`. The hidden ones are for people who come from Docker Swarm,
 /// and `swarmctl deploy` and `swarmctl rollback` take their place.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Config(config::Config),
@@ -74,29 +75,6 @@ pub(crate) enum Command {
     Services(services::Services),
     Start(switch::Start),
     Stop(switch::Stop),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        // The large futures are boxed, so that they do not enlarge the future of each command.
-        match self {
-            Self::Config(command) => Box::pin(command.run(host)).await,
-            Self::Deploy(command) => Box::pin(command.run(host)).await,
-            Self::History(command) => command.run(host).await,
-            Self::Logs(command) => Box::pin(command.run(host)).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Outdated(command) => Box::pin(command.run(host)).await,
-            Self::Move(command) => Box::pin(command.run(host)).await,
-            Self::Plan(command) => Box::pin(command.run(host)).await,
-            Self::Promote(command) => Box::pin(command.run(host)).await,
-            Self::Ps(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-            Self::Rollback(command) => Box::pin(command.run(host)).await,
-            Self::Services(command) => command.run(host).await,
-            Self::Start(command) => Box::pin(command.run(host)).await,
-            Self::Stop(command) => Box::pin(command.run(host)).await,
-        }
-    }
 }
 
 pub(crate) async fn all_services(

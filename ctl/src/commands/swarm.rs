@@ -19,6 +19,7 @@ use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 
 /// The subcommands of `swarmctl swarm`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Advertise(advertise::Advertise),
@@ -30,22 +31,6 @@ pub(crate) enum Command {
     Update(Box<update::Update>),
     Unlock(unlock::Unlock),
     UnlockKey(unlock_key::UnlockKey),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Advertise(command) => command.run(host).await,
-            Self::Ca(command) => command.run(host).await,
-            Self::Init(command) => Box::pin(command.run(host)).await,
-            Self::Join(command) => command.run(host).await,
-            Self::Leave(command) => command.run(host).await,
-            Self::JoinToken(command) => command.run(host).await,
-            Self::Update(command) => command.run(host).await,
-            Self::Unlock(command) => command.run(host).await,
-            Self::UnlockKey(command) => command.run(host).await,
-        }
-    }
 }
 
 pub(crate) fn unlock_instructions(key: &str) -> String {

@@ -18,6 +18,7 @@ use crate::commands::events::Events;
 use crate::commands::info::Info;
 
 /// The subcommands of `swarmctl system`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Df(df::Df),
@@ -26,18 +27,6 @@ pub(crate) enum Command {
     Prune(prune::Prune),
     #[command(hide = true)]
     DialStdio(DialStdio),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Df(command) => command.run(host).await,
-            Self::Events(command) => command.run(host).await,
-            Self::Info(command) => command.run(host).await,
-            Self::Prune(command) => command.run(host).await,
-            Self::DialStdio(command) => command.run(host).await,
-        }
-    }
 }
 
 /// Connect standard input and output to the daemon, for `swarmctl -H ssh://HOST`

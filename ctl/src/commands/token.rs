@@ -29,23 +29,13 @@ const COLUMNS: [Column; 5] = [
 ];
 
 /// The subcommands of `swarmctl token`.
+#[boxed::subcommands]
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Create(Create),
     Ls(Ls),
     Show(Show),
     Rm(Rm),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Create(command) => command.run(host).await,
-            Self::Ls(command) => command.run(host).await,
-            Self::Show(command) => command.run(host).await,
-            Self::Rm(command) => command.run(host).await,
-        }
-    }
 }
 
 /// Create a join token with an optional expiry and usage limit

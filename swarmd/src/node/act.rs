@@ -66,17 +66,20 @@ impl NodeActor {
         let permissions = ContainerPermissions::default();
         let dialer =
             Arc::new(AgentDialer::new(self.tls.clone(), &self.settings, self.rejected.clone()));
-        environment.engine.networks.set_public_address(self.settings.public_addr);
-        let worker = Worker::start(worker::Parts {
+        let engine = &environment.engine;
+        engine.networks.set_public_address(self.settings.public_addr);
+        let data_path = advertise::data_path(&self.settings);
+        let port = advertise::manager_port(&self.settings);
+        engine.networks.set_node_addresses(identity.node_id(), data_path, port);
+        let options = worker::Options {
             node_id: identity.node_id(),
             boot_id: crate::state_dir::machine_identity::boot_id(),
             refused_as_copy: self.refused_as_copy.clone(),
-            data_path: advertise::data_path(&self.settings),
-            manager_port: advertise::manager_port(&self.settings),
             managers: self.manager_addrs(),
             announcements: self.announcements_tx.clone(),
             dialer: dialer.clone(),
-            engine: environment.engine.clone(),
+            executor: engine.executor.clone(),
+            networks: engine.networks.clone(),
             state: Files::in_dir(environment.state_dir.agent()),
             records: Files::in_dir(environment.state_dir.task_records()),
             notices: self.notices_tx.clone(),
@@ -86,17 +89,17 @@ impl NodeActor {
             activity: environment.agent_activity.clone(),
             tls: self.tls_info.subscribe(),
             system: System::host(),
-        });
+        };
+        let worker = Worker::start(options, engine.containers.as_ref());
         let peers = environment.peers.clone();
         let stop = worker.tasks().stopping();
         let volumes = VolumeMoves::new(
             identity.node_id(),
-            (&environment.engine, &environment.volumes),
+            (engine, &environment.volumes),
             self.notices_tx.subscribe(),
             Arc::new(peers.clone()),
         );
         worker.tasks().spawn_endless("volume moves", volumes.clone().run());
-        let engine = &environment.engine;
         if let Some((containers, restic)) = engine.containers.clone().zip(engine.restic.clone()) {
             let backups = Backups::new(backup::Parts {
                 node: identity.node_id(),

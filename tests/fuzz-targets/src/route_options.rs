@@ -12,7 +12,6 @@ pub(crate) fn route_options(data: &[u8]) {
     for route in &routes {
         let keeps_visitors_out = route.is_protected() || route.is_in_maintenance;
         assert_eq!(route.protection().is_empty(), !keeps_visitors_out);
-        assert!(route.has_later_options() || !route.is_protected(), "it needs the feature level");
         assert!(route.redirect.is_none() || !route.is_protected(), "a redirect protects nothing");
         assert_ne!(route.redirect.as_ref(), Some(&route.host));
         let basic = route.basic();

@@ -8,7 +8,7 @@ use tonic::service::Routes;
 use tonic::transport::Channel;
 use types::reboot::BootId;
 use types::{NodeId, System};
-use worker::{AnnouncementService, DialError, Files, ManagerDialer, Parts, Worker};
+use worker::{AnnouncementService, DialError, Files, ManagerDialer, Options, Worker};
 
 use super::{Port, network};
 use crate::sim_executor::SimExecutor;
@@ -59,16 +59,21 @@ impl WorkerMachine {
         // Managers call this service to announce their addresses.
         let announcements = watch::Sender::default();
         let routes = Routes::new(AnnouncementService::server(announcements.clone()));
-        let worker = Worker::start(Parts {
+        let engine = self.executor.engine();
+        engine.networks.set_node_addresses(
+            self.node_id,
+            vec![],
+            types::network::MANAGER_PORT_DEFAULT,
+        );
+        let options = Options {
             node_id: self.node_id,
             boot_id: Some(self.boot_id.clone()),
             refused_as_copy: CancellationToken::new(),
-            data_path: vec![],
-            manager_port: types::network::MANAGER_PORT_DEFAULT,
             managers,
             announcements,
             dialer: Arc::new(self.network_port.clone()),
-            engine: self.executor.engine(),
+            executor: engine.executor,
+            networks: engine.networks,
             state: self.state.clone(),
             records: self.records.clone(),
             notices: watch::Sender::default(),
@@ -78,7 +83,8 @@ impl WorkerMachine {
             activity: types::Activity::default(),
             tls: watch::Sender::default().subscribe(),
             system: self.system.clone(),
-        });
+        };
+        let worker = Worker::start(options, engine.containers.as_ref());
         // A worker has no IP address, so it listens with its node ID as address.
         let incoming = self.network_port.listen(self.node_id.as_str());
         let serving = network::serve(routes, incoming);

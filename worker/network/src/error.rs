@@ -117,8 +117,6 @@ pub enum Error {
     NotReserved(TaskId),
     #[error("the container of task {0} no longer exists")]
     Gone(TaskId),
-    #[error("link {0} is missing")]
-    MissingLink(LinkName),
     /// The networking thread has stopped.
     #[error("the network is shutting down")]
     Stopped,

@@ -22,6 +22,26 @@ pub fn local_future(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     box_item(item, "'future")
 }
 
+/// Gives an enum of subcommands the method `run`, which calls that of its variant. Each future is
+/// boxed, so that a large command does not enlarge the others. `Host` and `Error` must be in scope.
+#[proc_macro_attribute]
+pub fn subcommands(_arguments: TokenStream, mut item: TokenStream) -> TokenStream {
+    let tokens = Vec::from_iter(item.clone());
+    let [.., name, TokenTree::Group(body)] = &tokens[..] else {
+        return parse("compile_error!(\"this is no enum\");");
+    };
+    // Attributes and fields are groups, so each word names a variant.
+    let variants = body.stream().into_iter().filter(|token| matches!(token, TokenTree::Ident(_)));
+    let arms =
+        variants.map(|name| format!("Self::{name}(command) => Box::pin(command.run(host)),"));
+    item.extend(parse(&format!(
+        "#[allow(unreachable_pub)] impl {name} {{ pub fn run(self, host: &Host) \
+         -> ::core::pin::Pin<Box<dyn Future<Output = Result<(), Error>> + '_>> {{ match self {{ {} }} }} }}",
+        String::from_iter(arms)
+    )));
+    item
+}
+
 fn box_item(item: TokenStream, bounds: &str) -> TokenStream {
     let mut tokens: Vec<TokenTree> = item.into_iter().collect();
     // `async` at the top level means a single function. Otherwise the functions are in the braces.

@@ -158,14 +158,6 @@ impl Constraint {
         })
     }
 
-    /// True if it only admits nodes to which a user has given a certain label.
-    pub fn requires_label(&self) -> bool {
-        self.value().is_ok_and(|condition| {
-            matches!(condition.key, Key::NodeLabel(_) | Key::EngineLabel(_))
-                && condition.operator == Operator::Equal
-        })
-    }
-
     /// True if `node` fulfills the constraint. Properties that it has not reported count as empty.
     pub fn matches(&self, node: &Node) -> bool {
         self.value().is_ok_and(|condition| condition.matches(node))

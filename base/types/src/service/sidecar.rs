@@ -3,8 +3,8 @@
 //! With `network_mode: service:vpn`, the service `app` names `vpn` as its sidecar, and requests the
 //! network `none`. A program that does not know sidecars thus gives `app` no way out at all.
 
+use crate::TaskSpec;
 use crate::network::NetworkTarget;
-use crate::{ServiceSpec, TaskSpec};
 
 impl TaskSpec {
     /// The name of the service whose network namespace the task joins.
@@ -22,13 +22,5 @@ impl TaskSpec {
     #[must_use]
     pub fn is_on_host_network(&self) -> bool {
         self.networks.iter().any(|network| network.target == NetworkTarget::Host)
-    }
-}
-
-impl ServiceSpec {
-    /// Whether proxies must connect to the node of its tasks.
-    #[must_use]
-    pub fn has_route_to_node(&self) -> bool {
-        self.task.is_on_host_network() && self.has_routes()
     }
 }

@@ -91,9 +91,9 @@ impl Link {
                     return Ok(Protocol::Http2(Box::new(connection)));
                 }
                 Route { https: true, .. } => {
-                    Box::pin(Stream::with_tls(socket, &route.host)).await?
+                    Box::pin(stream::with_tls(socket, &route.host)).await?
                 }
-                _ => Stream::Plain(socket),
+                _ => Stream::Left(socket),
             };
             io::Result::Ok(Protocol::Http1(Box::new(http1::Connection::new(stream))))
         };
@@ -108,7 +108,7 @@ impl Link {
     pub(crate) fn is_ready_for(&self, route: &Route) -> bool {
         let has_protocol = match &self.protocol {
             Protocol::Http1(connection) => {
-                !route.h2c && route.https == matches!(connection.stream, Stream::Tls(_))
+                !route.h2c && route.https == matches!(connection.stream, Stream::Right(_))
             }
             Protocol::Http2(_) => route.h2c,
         };
@@ -215,7 +215,7 @@ impl Link {
         // Without the option, the route's timeout or the loss of the node ends the request.
         let set = |stream: &TcpStream| _ = SockRef::from(stream).set_tcp_user_timeout(limit);
         match &self.protocol {
-            Protocol::Http1(connection) => set(connection.stream.socket()),
+            Protocol::Http1(connection) => set(stream::socket(&connection.stream)),
             Protocol::Http2(connection) => set(&connection.stream.lock()),
         }
     }
@@ -229,7 +229,7 @@ async fn connect(address: Ipv4Addr, route: &Route) -> io::Result<TcpStream> {
 
 /// Whether the program at the port of a route completes a handshake of TLS, or refuses it with an alert.
 pub(crate) async fn speaks_tls(address: Ipv4Addr, route: &Route) -> bool {
-    let handshake = async { Stream::with_tls(connect(address, route).await?, &route.host).await };
+    let handshake = async { stream::with_tls(connect(address, route).await?, &route.host).await };
     let is_alert =
         |error: io::Error| matches!(error.downcast(), Ok(rustls::Error::AlertReceived(_)));
     let result = tokio::time::timeout(SILENCE_MAX, handshake).await;

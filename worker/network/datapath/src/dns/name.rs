@@ -33,7 +33,7 @@ pub fn parse(text: &str) -> Option<Name> {
     Name::from_labels(text.split('.').map(str::as_bytes)).ok()
 }
 
-/// Parses a reverse lookup name, such as `2.0.0.10.in-addr.arpa`. The inverse of [`reverse_name`].
+/// Parses a reverse lookup name, such as `2.0.0.10.in-addr.arpa`.
 #[must_use]
 pub fn parse_reverse(name: &str) -> Option<IpAddr> {
     match name.strip_suffix(REVERSE_SUFFIX_V4) {
@@ -65,26 +65,25 @@ fn parse_reverse_v6(digits: &str) -> Option<IpAddr> {
     labels.next().is_none().then(|| Ipv6Addr::from(value).into())
 }
 
-/// Returns the reverse lookup name of an address.
-#[must_use]
-pub fn reverse_name(address: IpAddr) -> String {
-    match address {
-        IpAddr::V4(address) => {
-            let labels = address.octets().map(|octet| octet.to_string());
-            labels.into_iter().rev().collect::<Vec<_>>().join(".") + REVERSE_SUFFIX_V4
-        }
-        IpAddr::V6(address) => {
-            // The digits are reversed too, so the low digit of each octet comes first.
-            let labels =
-                address.octets().map(|octet| format!("{:x}.{:x}", octet & 0xf, octet >> 4));
-            labels.into_iter().rev().collect::<Vec<_>>().join(".") + REVERSE_SUFFIX_V6
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the reverse lookup name of an address.
+    fn reverse_name(address: IpAddr) -> String {
+        match address {
+            IpAddr::V4(address) => {
+                let labels = address.octets().map(|octet| octet.to_string());
+                labels.into_iter().rev().collect::<Vec<_>>().join(".") + REVERSE_SUFFIX_V4
+            }
+            IpAddr::V6(address) => {
+                // The digits are reversed too, so the low digit of each octet comes first.
+                let labels =
+                    address.octets().map(|octet| format!("{:x}.{:x}", octet & 0xf, octet >> 4));
+                labels.into_iter().rev().collect::<Vec<_>>().join(".") + REVERSE_SUFFIX_V6
+            }
+        }
+    }
 
     #[test]
     fn reverse_names_roundtrip() {

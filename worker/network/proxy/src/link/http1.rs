@@ -20,7 +20,7 @@ use tokio_util::io::poll_read_buf;
 
 use self::request::Sender;
 use super::response::{self, Decoder};
-use super::stream::Stream;
+use super::stream::{self, Stream};
 use super::{BUFFER_BYTES_MAX, Error};
 use crate::threads;
 use crate::upload::Upload;
@@ -65,8 +65,8 @@ impl Connection {
     }
 
     pub(super) fn register_again(self) -> io::Result<Self> {
-        let Stream::Plain(socket) = self.stream else { return Ok(self) };
-        Ok(Self { stream: Stream::Plain(TcpStream::from_std(socket.into_std()?)?), ..self })
+        let Stream::Left(socket) = self.stream else { return Ok(self) };
+        Ok(Self { stream: Stream::Left(TcpStream::from_std(socket.into_std()?)?), ..self })
     }
 
     /// Bytes after the end of a response would be taken for the response to another visitor.
@@ -75,7 +75,7 @@ impl Connection {
             && self.body.is_complete()
             && self.sender.is_complete()
             && self.input.is_empty()
-            && self.stream.is_quiet()
+            && stream::is_quiet(&self.stream)
     }
 
     pub(super) fn has_accepted_upload(&self) -> bool {
@@ -165,13 +165,17 @@ impl Connection {
         if let Poll::Ready(Err(error)) = self.poll_send(cx) {
             return Poll::Ready(Err(error));
         }
-        ready!(self.stream.poll_read_ready(cx))?; // A waiting request needs no buffer yet.
+        ready!(stream::poll_read_ready(&self.stream, cx))?; // A waiting request needs no buffer yet.
         self.buffer.extend_from_slice(&std::mem::take(&mut self.input));
         let room = self.buffer.capacity() - self.buffer.len();
         if !self.buffer.try_reclaim(self.buffer_bytes) && room < READ_BYTES_MIN {
             self.buffer.reserve(self.buffer_bytes);
         }
-        let count = ready!(poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.buffer))?;
+        let count = match ready!(poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.buffer)) {
+            // Many servers close without the alert of TLS. HTTP notices a body that lacks its end.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+            result => result?,
+        };
         if count >= FIRST_BUFFER_BYTES - READ_BYTES_MIN {
             self.buffer_bytes = BUFFER_BYTES_MAX;
         }

@@ -153,9 +153,9 @@ fn survives_operations(version: Postgres) {
     let Some(mut shop) = Shop::open(version, "every=1h") else { return };
     let [place, receiver] = shop.write();
     let filler = shop.lab.node(receiver).state_dir().join("filler");
-    let fill =
-        "fallocate --length $(($(df --output=avail -B1 \"${0%/*}\" | tail -1) - 2000000)) \"$0\"";
-    harness::run(std::process::Command::new("sh").args(["-ec", fill]).arg(&filler)).unwrap();
+    // The file keeps the blocks that it has got.
+    harness::run(std::process::Command::new("fallocate").arg("--length=3G").arg(&filler))
+        .unwrap_err();
     wait_until("another receiver", || Ok(shop.database.wait_for_log(&shop.lab)? != receiver));
     assert!(shop.writer.as_ref().unwrap().writes().iter().all(|write| write.error.is_none()));
     std::fs::remove_file(filler).unwrap();

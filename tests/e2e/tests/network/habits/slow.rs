@@ -61,7 +61,8 @@ fn openvpn_carries_the_traffic_of_a_service_whose_port_and_route_answer() {
     let dir = lab.dir().join("vpn");
     fs::create_dir(&dir).unwrap();
     run(Command::new("openvpn").args(["--genkey", "secret", "key"]).current_dir(&dir)).unwrap();
-    let options = "--dev tun0 --cipher AES-256-CBC --ping 1";
+    // The test reaches the server's own address through the tunnel.
+    let options = "--dev tun0 --cipher AES-256-CBC --ping 1 --allow-recursive-routing";
     let command = format!("openvpn {options} --secret key --ifconfig 10.8.0.1 10.8.0.2");
     let server = lab.outside(|| Server::start(&dir, "openvpn", &command)).unwrap();
     let outside = lab.outside_addresses()[0];

@@ -160,7 +160,8 @@ fn survives_operations(version: Postgres) {
     assert!(shop.writer.as_ref().unwrap().writes().iter().all(|write| write.error.is_none()));
     std::fs::remove_file(filler).unwrap();
 
-    shop.manager().run(&format!("volume move shop_data --to {}", shop.lab.node(receiver).name()));
+    let moving = format!("volume move shop_data --to {}", shop.lab.node(receiver).name());
+    wait_ok("room for the move", || shop.manager().try_run(&moving));
     shop.wait_for_rows();
     shop.database.wait_for_log(&shop.lab).unwrap();
     assert_ne!(shop.database.place(&shop.lab).unwrap(), place);

@@ -67,7 +67,7 @@ impl Objects<'_> {
         found.extend(requests::findings(self.failing_routes, self.services, now));
         found.extend(requests::of_relays(self.failing_routes, self.services, self.trusted_proxies));
         if let Some(list) = self.volumes {
-            found.extend(volumes::findings(list, self.services, &nodes));
+            found.extend(volumes::findings(list, self.services, (&nodes, &self.backups.backups)));
         }
         found.extend(routes::findings(self.routes, now));
         found.extend(backups::findings(self.backups, self.services, &nodes, now));

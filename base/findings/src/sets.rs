@@ -184,7 +184,7 @@ mod tests {
             });
         }
         let list = SwarmVolumes { volumes, ..SwarmVolumes::default() };
-        let found = crate::volumes::findings(&list, &views, nodes);
+        let found = crate::volumes::findings(&list, &views, (nodes, &[]));
         found.into_iter().map(|(_, finding)| finding).collect()
     }
 

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use proto::convert::ServiceView;
+use types::backup::BackupView;
 use types::finding::{Check, Finding};
 use types::node::NodeState;
 use types::volume_view::{Owner, SwarmVolumes, VolumeState, VolumeView};
@@ -15,9 +16,10 @@ use crate::{NamedFinding, Subject};
 pub(crate) fn findings(
     list: &SwarmVolumes,
     services: &[ServiceView],
-    nodes: &[Node],
+    (nodes, backups): (&[Node], &[BackupView]),
 ) -> Vec<NamedFinding> {
     let swarm = Swarm {
+        backups,
         services: services.iter().map(|view| (view.service.id, &view.service)).collect(),
         nodes: nodes.iter().map(|node| (node.id, node)).collect(),
     };
@@ -57,6 +59,7 @@ pub(crate) fn findings(
 }
 
 struct Swarm<'a> {
+    backups: &'a [BackupView],
     services: HashMap<ServiceId, &'a Service>,
     nodes: HashMap<NodeId, &'a Node>,
 }
@@ -74,7 +77,8 @@ impl Swarm<'_> {
     /// The command that restores a volume, if one of its owners has scheduled backups.
     fn restore_command(&self, volume: &VolumeView) -> Option<String> {
         let mut owners = volume.owners.iter().filter_map(|owner| self.services.get(&owner.service));
-        let saved = owners.find(|service| service.spec.backup().is_some())?;
+        let is_listed = |name| self.backups.iter().any(|view| view.service == name);
+        let saved = owners.find(|own| own.spec.backup().is_some() || is_listed(&*own.spec.name))?;
         Some(format!("swarmctl service restore {}", saved.spec.name))
     }
 
@@ -257,7 +261,7 @@ mod tests {
                 volumes: vec![copy(1, first), copy(2, second)],
                 ..SwarmVolumes::default()
             };
-            let found = findings(&list, &services, &nodes);
+            let found = findings(&list, &services, (&nodes, &[]));
             assert_eq!(found.len(), usize::from(!expected.is_empty()), "{first}, {second}");
             assert!(
                 found.iter().all(|(_, finding)| finding.problem.contains(expected)),

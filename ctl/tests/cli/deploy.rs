@@ -118,8 +118,8 @@ fn service_that_has_left_the_files_is_a_risk() {
 
 #[test]
 fn checkout_without_its_variables_empties_no_password() {
-    let shop = Shop::new("environment: {P: '${PASSWORD_OF_SHOP}'}");
-    shop.write(".env", "PASSWORD_OF_SHOP=hunter2");
+    let shop = Shop::new("environment: {P: '${LOGIN_OF_SHOP}'}");
+    shop.write(".env", "LOGIN_OF_SHOP=hunter2");
     shop.exits(0, "deploy -d");
     shop.write(".env", "");
     assert!(shop.exits(FAILURE, "deploy -d").contains("had a value in the last deployment"));

@@ -73,7 +73,7 @@ async fn start_receiver(
     dir: &Path,
 ) -> Result<(Guard, ExecProcess), Error> {
     let line = format!(
-        "pg_receivewal --no-loop --no-password --directory={LOG_DIR} --host={SOCKET_DIR} --port=5432"
+        "pg_receivewal --no-loop --no-password --status-interval=1 --directory={LOG_DIR} --host={SOCKET_DIR} --port=5432"
     );
     spec.args = line
         .split(' ')

@@ -62,10 +62,14 @@ impl LocalContainers {
             return Ok(volumes);
         }
         let store = self.shared.executor.volumes().clone();
-        blocking(move || {
-            volumes.iter().try_for_each(|volume| volume.check(&store)).map(|()| volumes)
-        })
-        .await
+        let check =
+            move || volumes.iter().try_for_each(|volume| volume.check(&store)).map(|()| volumes);
+        let checked = blocking(check).await;
+        if let Err(Error::Renamed { volume, .. }) = &checked {
+            // Compose has just created it, and a deployment would take it for the project's data.
+            drop(self.shared.executor.volumes().remove_unowned(volume).await);
+        }
+        checked
     }
 
     fn volume_of_task(&self, service: &str, ending: &str, settings: u32) -> Option<String> {

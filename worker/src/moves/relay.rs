@@ -19,6 +19,8 @@ use super::VolumeMoves;
 const CHUNK_BYTES: usize = 120 << 10;
 /// Small commits collect for this time. A message for each would cost as much as the commit itself.
 const BATCH_TIME: Duration = Duration::from_millis(20);
+/// After this time without bytes, an empty message tells the receiver that it has them all.
+const IDLE_TIME: Duration = Duration::from_millis(500);
 
 impl VolumeMoves {
     /// The port of a running task whose log this node may receive.
@@ -49,12 +51,16 @@ impl VolumeMoves {
         self.relays.spawn(async move {
             let send = async {
                 let mut buffer = vec![0; CHUNK_BYTES];
-                while let Ok(count @ 1..) = reader.read(&mut buffer).await
-                    && sender
+                loop {
+                    let count =
+                        match tokio::time::timeout(IDLE_TIME, reader.read(&mut buffer)).await {
+                            Ok(read) => read.ok().filter(|count| *count > 0)?,
+                            Err(_elapsed) => 0,
+                        };
+                    sender
                         .send(Ok(RelayLogResponse { chunk: buffer[..count].to_vec() }))
                         .await
-                        .is_ok()
-                {
+                        .ok()?;
                     if count < CHUNK_BYTES / 4 {
                         tokio::time::sleep(BATCH_TIME).await;
                     }
@@ -70,7 +76,7 @@ impl VolumeMoves {
             let withdrawn = async {
                 while this.log_port(task, caller).is_some() && notices.changed().await.is_ok() {}
             };
-            tokio::select! { () = send => {}, () = receive => {}, () = withdrawn => {} }
+            tokio::select! { None::<!> = send => {}, () = receive => {}, () = withdrawn => {} }
         });
         Ok(streamed(ReceiverStream::new(responses)))
     }

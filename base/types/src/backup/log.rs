@@ -179,7 +179,7 @@ pub fn snapshot_for(ranked: &[Snapshot], slot: u64, time: Timestamp) -> Result<&
     });
     Err(match Vec::from_iter(shown).join(", ") {
         none if none.is_empty() => {
-            "no snapshot has a log of PostgreSQL, so select one with --snapshot".to_owned()
+            "--time needs a snapshot with a log of PostgreSQL, as LOG UNTIL in `backup ls SERVICE` shows".to_owned()
         }
         list => format!("no log has the time {time}; the last periods that can return are {list}"),
     })

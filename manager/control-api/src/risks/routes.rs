@@ -177,11 +177,17 @@ pub(super) fn database_ports(old: Option<&Service>, new: &Service) -> Vec<Risk> 
         1433, 1521, 2379, 3306, 5432, 5672, 5984, 6379, 6432, 7687, 8086, 8123, 9042, 9200, 11211,
         26257, 27017,
     ];
+    const CONSOLES: [&str; 5] =
+        ["adminer", "mongo-express", "pgadmin", "phpmyadmin", "redisinsight"];
     let open = |service: &Service| {
         let ports = service.spec.endpoint.ports.iter();
+        let is_console =
+            CONSOLES.iter().any(|name| service.spec.task.container.image.contains(name));
         let named = ports.filter(|port| port.published_port != 0 && port.host_ip.is_none());
         BTreeSet::from_iter(
-            named.map(|port| port.target_port).filter(|port| DATABASES.contains(port)),
+            named
+                .map(|port| port.target_port)
+                .filter(|port| is_console || DATABASES.contains(port)),
         )
     };
     let to_risk = |port: u16| {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context as _, Result, ensure};
 use harness::TIMEOUT;
 use harness::backups::Storage;
-use harness::database::{Database, SERVICE, cut_power, restore_power};
+use harness::database::{Database, SERVICE};
 use harness::playground::Postgres;
 
 use super::cluster::Cluster;
@@ -74,12 +74,11 @@ fn check_periods(cluster: &Cluster, database: &Database) -> Result<()> {
 }
 
 fn restore_after_loss(cluster: &Cluster, database: &Database, place: usize) -> Result<()> {
-    cut_power(&mut cluster.lab_mut(), place)?;
+    cluster.lab_mut().node_mut(place).power_off();
     let line = format!("service restore --yes {SERVICE}");
     cluster.retry(TIMEOUT, || {
         ensure!(cluster.ctl(0, "node ls --format {{.Status}}")?.contains("Down"));
         cluster.ctl_within(TIMEOUT, 0, &line)
     })?;
-    restore_power(&mut cluster.lab_mut(), place)?;
     database.checked_rows(&cluster.lab()).map(drop)
 }

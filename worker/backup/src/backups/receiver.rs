@@ -134,11 +134,10 @@ impl<'a> Receiver<'a> {
         let node = self.node;
         let dir = self.kept.received();
         files::create_private_dir(&dir).map_err(files::failed_to("create", &dir))?;
-        let last_bytes_at = Mutex::new(Timestamp::default());
+        let reached = Mutex::new(Timestamp::default());
         let parts = (node.parts.restic.tools(), &*node.parts.peers);
-        let stream = stream::receive(parts, source, &dir, || {
-            *last_bytes_at.lock() = node.parts.system.now()
-        });
+        let on_progress = |time| *reached.lock() = time;
+        let stream = stream::receive(parts, source, &dir, (&node.parts.system, on_progress));
         let LogOrder { subject, set_up_at, .. } = self.order;
         let mut notices = node.parts.notices.clone();
         let is_same =
@@ -151,28 +150,31 @@ impl<'a> Receiver<'a> {
         let result = tokio::select! {
             ended = stream => ended.map(|never| match never {}),
             ended = until_full(node) => Err(ended),
-            ended = self.follow(&last_bytes_at) => ended.map(|never| match never {}),
+            ended = self.follow(&reached) => ended.map(|never| match never {}),
             () = other_source => Ok(()),
         };
         if self.report.is_receiving {
-            self.kept.received_until = self.kept.received_until.max(*last_bytes_at.lock());
+            // The last bytes may have arrived after the last upload, which only a later time repeats.
+            self.kept.received_until =
+                self.kept.received_until.max(*reached.lock()).plus(Duration::from_nanos(1));
         }
         self.order = node.log_order(&mut notices, subject).unwrap_or_else(|| self.order.clone());
         result
     }
 
     /// While the stream runs: notices its first segment, and saves the pieces.
-    async fn follow(&mut self, last_bytes_at: &Mutex<Timestamp>) -> Result<!, Error> {
+    async fn follow(&mut self, reached: &Mutex<Timestamp>) -> Result<!, Error> {
         let mut notices = self.node.parts.notices.clone();
+        let mut asked_at = Timestamp::default();
         loop {
-            let has_connected = last_bytes_at.lock().is_set();
+            let until = *reached.lock();
             sleep(CHECK_PERIOD).await;
             let dir = self.kept.received();
             let (count, bytes) = blocking(move || {
                 kept::segments(&dir).map(|names| (names.len(), volume::directory_size(&dir)))
             })
             .await?;
-            if !has_connected || count == 0 {
+            if !until.is_set() || count == 0 {
                 continue;
             }
             let now = self.now();
@@ -187,12 +189,14 @@ impl<'a> Receiver<'a> {
                 self.report =
                     LogReport { error: String::new(), is_unfit: false, ..self.report.clone() };
             }
-            self.kept.received_until = now;
+            self.kept.received_until = *reached.lock();
             if let Some(order) = self.node.log_order(&mut notices, self.order.subject) {
+                asked_at = if order.restore == self.order.restore { asked_at } else { now };
                 (self.order.restore, self.order.every) = (order.restore, order.every);
             }
-            let is_urgent = bytes > PIECE_BYTES
-                || (self.order.restore != 0 && self.order.restore != self.report.saved_for);
+            let is_awaited = ![0, self.report.saved_for].contains(&self.order.restore);
+            let is_urgent =
+                bytes > PIECE_BYTES || (is_awaited && self.kept.received_until >= asked_at);
             let period = match (is_urgent, self.report.error.is_empty()) {
                 (true, true) => Duration::ZERO,
                 (_, false) => RETRY_MAX,
@@ -250,11 +254,12 @@ async fn until_full(node: &Backups) -> Error {
 /// An error for users, with the remedy for the usual refusals of a server.
 fn describe(error: &Error) -> String {
     let text = chain(error);
-    let needs_line = text.contains("pg_hba.conf") || text.contains("no password supplied");
-    if needs_line {
-        return "the server does not admit replication: begin its pg_hba.conf with the line \
-                `host replication all 127.0.0.1/32 trust`, and reload it"
-            .to_owned();
-    }
-    text
+    let remedy = if text.contains("pg_hba.conf") || text.contains("no password supplied") {
+        "begin its pg_hba.conf with the line `host replication all 127.0.0.1/32 trust`, and reload it"
+    } else if text.contains("max_wal_senders") {
+        "it needs wal_level=replica, and a higher max_wal_senders"
+    } else {
+        return text;
+    };
+    format!("the server does not admit replication: {remedy}")
 }

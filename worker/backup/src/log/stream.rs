@@ -14,20 +14,23 @@ use tokio::net::UnixListener;
 use tokio::time::timeout;
 use tools::Tools;
 use types::backup::LogSource;
+use types::{System, Timestamp};
 
 use super::{Error, SOCKET, output_of, spec_of, start_receiver};
 
-/// The time for which the program may take no bytes, and in which it must end without its server.
+/// The time for which either side may be silent, and in which the program must end without its server.
 const STALL_MAX: Duration = Duration::from_secs(10);
+/// A commit has its time before the server flushes and sends it.
+const DELAY_NANOS: u64 = 300_000_000;
 const REQUEST_BYTES: usize = 4096;
 
-/// Receives the log into `dir`, and returns the reason why that has ended. Calls `on_bytes` whenever
-/// the program has got some.
+/// Receives the log into `dir`, and returns the reason why that has ended. Calls `on_progress` with the
+/// last time at which the database's node has been heard, whenever the program has shown since that it works.
 pub(crate) async fn receive(
     (tools, peers): (&Tools, &dyn PeerDialer),
     source: &LogSource,
     dir: &Path,
-    on_bytes: impl Fn(),
+    (system, on_progress): (&System, impl Fn(Timestamp)),
 ) -> Result<!, Error> {
     let spec = spec_of(tools, &source.database).await?;
     let channel = peers
@@ -45,12 +48,15 @@ pub(crate) async fn receive(
         files::create_private_dir(guard.files_dir()).and_then(|()| UnixListener::bind(&path));
     let listener = bound.map_err(failed_to("create", &path))?;
     let (_guard, process) = start_receiver(tools, (spec, guard), &source.database, dir).await?;
+    let heard_at = parking_lot::Mutex::new(Timestamp::default());
     let relay = async {
         let (mut reader, mut writer) = listener.accept().await.ok()?.0.into_split();
         let send = async {
             let mut buffer = vec![0; REQUEST_BYTES];
             loop {
-                let count = reader.read(&mut buffer).await.ok().filter(|count| *count > 0)?;
+                let count = timeout(STALL_MAX, reader.read(&mut buffer)).await.ok()?;
+                let count = count.ok().filter(|count| *count > 0)?;
+                on_progress(*heard_at.lock());
                 let request =
                     RelayLogRequest { task: String::new(), chunk: buffer[..count].to_vec() };
                 sender.send(request).await.ok()?;
@@ -58,9 +64,9 @@ pub(crate) async fn receive(
         };
         let receive = async {
             loop {
-                let response = responses.message().await.ok()??;
-                timeout(STALL_MAX, writer.write_all(&response.chunk)).await.ok()?.ok()?;
-                on_bytes();
+                let response = timeout(STALL_MAX, responses.message()).await.ok()?.ok()??;
+                writer.write_all(&response.chunk).await.ok()?;
+                *heard_at.lock() = Timestamp(system.now().0.saturating_sub(DELAY_NANOS));
             }
         };
         let ended: Option<!> = tokio::select! { ended = send => ended, ended = receive => ended };

@@ -16,6 +16,9 @@ fn parse_in(
     now: jiff::Timestamp,
     zone: impl Fn() -> Result<TimeZone, String>,
 ) -> Result<Timestamp, String> {
+    // The log of PostgreSQL, `date` and people write times that RFC 3339 lacks.
+    let zero = if text.find(':') == Some(1) { "0" } else { "" };
+    let text = format!("{zero}{}", text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-"));
     let of_local = |local: DateTime| {
         let instant = zone()?.to_ambiguous_timestamp(local).unambiguous();
         instant.map_err(|_| {
@@ -48,6 +51,9 @@ mod tests {
             ("2027-01-08 14:32:05.5", "2027-01-08T13:32:05.5Z"),
             ("2027-01-08T14:32Z", "2027-01-08T14:32:00Z"),
             ("2027-01-08 14:32:05+02", "2027-01-08T12:32:05Z"),
+            ("9:05", "2027-01-09T08:05:00Z"),
+            ("2027-01-08 14:32:05 UTC", "2027-01-08T14:32:05Z"),
+            ("2027-01-08 14:32:05 -0100", "2027-01-08T15:32:05Z"),
             ("2026-10-25 02:30", ""),
             ("14:32+02", ""),
             ("14", ""),

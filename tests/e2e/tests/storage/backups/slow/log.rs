@@ -152,6 +152,11 @@ fn survives_power_cuts(version: Postgres) {
 fn survives_operations(version: Postgres) {
     let Some(mut shop) = Shop::open(version, "every=1h") else { return };
     let [place, receiver] = shop.write();
+    let node = shop.lab.node(receiver);
+    let frozen = node.pids_of("pg_receivewal").unwrap()[0];
+    node.signal(frozen, harness::Signal::STOP).unwrap();
+    wait_until("its replacement", || Ok(!node.pids_of("pg_receivewal")?.contains(&frozen)));
+    let receiver = shop.database.wait_for_log(&shop.lab).unwrap();
     let filler = shop.lab.node(receiver).state_dir().join("filler");
     // The file keeps the blocks that it has got.
     harness::run(std::process::Command::new("fallocate").arg("--length=3G").arg(&filler))
@@ -215,9 +220,11 @@ fn returns_to_any_time(version: Postgres) {
     }
 
     let all = shop.rows();
+    shop.database.query(&shop.lab, "CREATE DATABASE other").unwrap();
     let [before, too_early, future] =
         [Timestamp::now(), too_early, Timestamp::now() + Duration::from_hours(1)]
             .map(|time| format!("--time {time} {SERVICE}"));
+    shop.database.query(&shop.lab, "DROP DATABASE other").unwrap();
     shop.database.query(&shop.lab, "DELETE FROM notes").unwrap();
     for outside in [too_early, future] {
         shop.manager()
@@ -227,8 +234,19 @@ fn returns_to_any_time(version: Postgres) {
         assert!(shop.rows().is_empty());
         shop.restore(&before);
         assert_eq!(shop.rows(), all);
+        shop.manager().run(&format!("exec {SERVICE} psql --command= other"));
         shop.database.query(&shop.lab, "DELETE FROM notes").unwrap();
     }
+
+    // No commit lies between the snapshot and the mistake.
+    shop.database.wait_for_log(&shop.lab).unwrap();
+    shop.manager().run(&format!("backup run {SERVICE}"));
+    shop.database.query(&shop.lab, "SELECT pg_sleep(1)").unwrap();
+    let before = Timestamp::now();
+    shop.database.query(&shop.lab, "DROP DATABASE other").unwrap();
+    shop.restore(&format!("--time {before} {SERVICE}"));
+    assert!(shop.rows().is_empty());
+    shop.manager().run(&format!("exec {SERVICE} psql --command= other"));
 }
 
 #[test]

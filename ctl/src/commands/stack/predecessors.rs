@@ -14,7 +14,9 @@ use ctl_client::flags::node;
 use ctl_client::output;
 use futures::StreamExt as _;
 use proto::control::GetNodeRequest;
-use proto::daemon::{FindDockerProjectRequest, FindDockerProjectResponse};
+use proto::daemon::{
+    FindDockerProjectRequest, FindDockerProjectResponse, ListVolumesRequest, Volume,
+};
 use proto::local::{Container, ListRequest, State};
 use tokio::time::timeout;
 use types::local::{DIRECTORY_LABEL, PROJECT_LABEL};
@@ -68,7 +70,7 @@ impl Predecessors {
         let nodes = node::nodes(connection).await?;
         let ready = nodes.iter().filter(|node| node.status.state == NodeState::Ready);
         let requests = ready.map(|node| async move {
-            let local = timeout(NODE_TIMEOUT, containers_of(connection, node)).await;
+            let local = timeout(NODE_TIMEOUT, objects_of(connection, node)).await;
             // A node that has not answered gets no second question.
             let question = question.clone().filter(|_| matches!(local, Ok(Ok(_))));
             (node, (local, timeout(DOCKER_TIMEOUT, in_docker(connection, node, question)).await))
@@ -77,15 +79,15 @@ impl Predecessors {
         let mut silent = BTreeSet::new();
         for (node, (local, docker)) in answers.collect::<Vec<_>>().await {
             let hostname = node.hostname();
-            let Ok(Ok(containers)) = local else {
+            let Ok(Ok(local)) = local else {
                 silent.insert(hostname);
                 continue;
             };
-            let risk = describe(&spec.name, &hostname, &containers);
-            let risk = risk.or_else(|| of_renamed(&spec, &project.directory, &containers));
+            let risk = describe(&spec.name, &hostname, &local.0);
+            let risk = risk.or_else(|| of_renamed(&spec, &project.directory, &local));
             found.risks.extend(risk.filter(|_| deployed.is_empty()));
             let place = format!("node {hostname}");
-            local_ports::warnings(&ports, &containers, &place).iter().for_each(output::note);
+            local_ports::warnings(&ports, &local.0, &place).iter().for_each(output::note);
             match docker.unwrap_or_else(|_| Err(Error::Failed("it does not answer".to_owned()))) {
                 Ok(None) => {}
                 Ok(Some(answer)) => {
@@ -159,26 +161,40 @@ async fn machine(
     })
 }
 
-async fn containers_of(connection: &Connection, node: &Node) -> Result<Vec<Container>, Error> {
+/// The containers and the volumes of a node.
+type Local = (Vec<Container>, Vec<Volume>);
+
+async fn objects_of(connection: &Connection, node: &Node) -> Result<Local, Error> {
+    let connection = connection.on_node(node.id.as_str());
     let request = ListRequest { all: true, ..ListRequest::default() };
-    Ok(connection.on_node(node.id.as_str()).local_containers()?.list(request).await?.containers)
+    let containers = connection.local_containers()?.list(request).await?.containers;
+    Ok((containers, connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes))
 }
 
-/// The risk if Compose has run a volume of the stack in a directory beside `directory` that is now gone.
-fn of_renamed(stack: &StackSpec, directory: &Path, containers: &[Container]) -> Option<Risk> {
+/// The risk if Compose has created a volume of the stack for a directory beside `directory` that is now gone.
+fn of_renamed(stack: &StackSpec, directory: &Path, (containers, volumes): &Local) -> Option<Risk> {
     let mounts = stack.services.iter().flat_map(|service| &service.task.container.mounts);
     let endings = mounts.filter_map(|mount| mount.source.strip_prefix(&stack.name));
-    containers.iter().find_map(|container| {
-        let project = container.labels.get(PROJECT_LABEL).filter(|name| **name != stack.name)?;
-        let earlier = Path::new(container.labels.get(DIRECTORY_LABEL)?);
-        let mut names = endings.clone().map(|ending| format!("{project}{ending}"));
-        let volume = names.find(|name| container.mounts.contains(name))?;
-        let problem =
-            format!("stack {} starts without volume {volume} of a renamed directory", stack.name);
-        let remedy = format!("to continue with its data, write \"name: {project}\" in the file");
-        (earlier.parent() == directory.parent() && !earlier.exists())
-            .then(|| Risk::new(RiskKind::LeftData, "", &volume, problem, &remedy))
-    })
+    volumes.iter().filter(|volume| volume.owners.is_empty()).find_map(
+        |Volume { name, labels, .. }| {
+            let project = labels.get(PROJECT_LABEL).filter(|project| **project != stack.name)?;
+            endings.clone().find(|ending| *name == format!("{project}{ending}"))?;
+            // Only a container knows the directory. After `compose down`, its name must do.
+            let earlier = match containers.iter().find(|container| container.mounts.contains(name))
+            {
+                Some(container) => container.labels.get(DIRECTORY_LABEL)?.into(),
+                None => directory.with_file_name(project),
+            };
+            let problem = format!(
+                "stack {} starts without volume {name}, whose directory is gone",
+                stack.name
+            );
+            let remedy =
+                format!("only if you have renamed that, write \"name: {project}\" in the file");
+            (earlier.parent() == directory.parent() && !earlier.exists())
+                .then(|| Risk::new(RiskKind::LeftData, "", name, problem, &remedy))
+        },
+    )
 }
 
 fn describe(stack: &str, hostname: &str, containers: &[Container]) -> Option<Risk> {
@@ -230,19 +246,24 @@ mod tests {
         std::sync::Arc::make_mut(&mut service.task).container.mounts.push(mount);
         let stack =
             StackSpec { name: "new".into(), services: vec![service], ..StackSpec::default() };
-        for (earlier, volume, expected) in [
-            ("/gone", "old_data", true),
-            ("/gone", "old_cache", false),
-            ("/usr", "old_data", false),
-            ("/laptop/gone", "old_data", false),
+        for (project, earlier, ending, expected) in [
+            ("old", Some("/gone"), "data", true),
+            ("old", Some("/gone"), "cache", false),
+            ("old", Some("/usr"), "data", false),
+            ("old", Some("/laptop/gone"), "data", false),
+            ("gone", None, "data", true),
+            ("usr", None, "data", false),
         ] {
-            let labels = [(PROJECT_LABEL, "old"), (DIRECTORY_LABEL, earlier)];
-            let containers = [Container {
-                labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-                mounts: vec![volume.to_owned()],
+            let name = format!("{project}_{ending}");
+            let containers = earlier.map(|earlier| Container {
+                labels: [(DIRECTORY_LABEL.to_owned(), earlier.to_owned())].into(),
+                mounts: vec![name.clone()],
                 ..Container::default()
-            }];
-            assert_eq!(of_renamed(&stack, Path::new("/new"), &containers).is_some(), expected);
+            });
+            let labels = [(PROJECT_LABEL.to_owned(), project.to_owned())].into();
+            let local =
+                (Vec::from_iter(containers), vec![Volume { name, labels, ..Volume::default() }]);
+            assert_eq!(of_renamed(&stack, Path::new("/new"), &local).is_some(), expected);
         }
     }
 

@@ -54,8 +54,8 @@ pub(crate) async fn receive(
         let send = async {
             let mut buffer = vec![0; REQUEST_BYTES];
             loop {
-                let count = timeout(STALL_MAX, reader.read(&mut buffer)).await.ok()?;
-                let count = count.ok().filter(|count| *count > 0)?;
+                let read = timeout(STALL_MAX, reader.read(&mut buffer)).await.ok()?;
+                let count = read.ok().filter(|count| *count > 0)?;
                 on_progress(*heard_at.lock());
                 let request =
                     RelayLogRequest { task: String::new(), chunk: buffer[..count].to_vec() };

@@ -146,11 +146,13 @@ mod slow {
     /// The former leader returns while its successor is away, and lacks the commits of that one.
     fn lose_successor(example: &mut Example) {
         let former = example.leader();
-        let links = isolate(example, former);
+        let mut links = isolate(example, former);
         let manager = example.playground.lab().node((former + 1) % MACHINES.len());
         let hostname = wait_ok("a successor", || postgres_cluster::leader_node(manager));
         let successor = [index_of(&hostname)];
         example.cut_power(&successor);
+        // It has lost its side of the cut with its link.
+        links.retain(|(from, _)| [*from] != successor);
         links.iter().try_for_each(|(from, to)| example.playground.lab().mend(*from, *to)).unwrap();
         example.wait_for_write();
         example.restore_power(&successor);

@@ -152,13 +152,13 @@ const FAMILIES: &[Family] = &[
     ),
     gauge(
         "swarm_backup_log_behind_seconds",
-        "Time for which the log of a PostgreSQL has not been current",
+        "Time for which the log of a PostgreSQL has not been current; 0 for other backups",
         &["name"],
         |scrape, out| {
             for record in backup_records(scrape) {
-                let Some(log) = &record.log else { continue };
-                let behind = types::Timestamp::now().since(log.behind_since).as_secs();
-                out.add([&record.name], if log.is_current() { 0 } else { behind });
+                let late = record.log.as_ref().filter(|log| !log.is_current());
+                let age = late.map(|log| types::Timestamp::now().since(log.behind_since));
+                out.add([&record.name], age.unwrap_or_default().as_secs());
             }
         },
     ),

@@ -25,7 +25,7 @@ const FORGED_STATUS: &str = "owned";
 const QUEUE_LENGTH: usize = 16;
 const GET_ROOT_CERTIFICATE: &str = "/swarm.ca.v1.Ca/GetRootCertificate";
 /// RPCs that workers may call. A new one must be listed here, and needs a test of an attack on it.
-const WORKER_RPCS: [&str; 10] = [
+const WORKER_RPCS: [&str; 11] = [
     GET_ROOT_CERTIFICATE,
     "/swarm.ca.v1.Ca/IssueNodeCertificate",
     "/swarm.ca.v1.Ca/ReissueNodeCertificate",
@@ -40,6 +40,8 @@ const WORKER_RPCS: [&str; 10] = [
     "/swarm.images.v1.ImageTransfer/GetLayer",
     // Nodes serve this one to each other. `worker/src/moves/source.rs` tests it.
     "/swarm.volumes.v1.VolumeTransfer/ReadVolumes",
+    // The same, and `worker/src/moves/relay.rs` tests it.
+    "/swarm.volumes.v1.VolumeTransfer/RelayLog",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

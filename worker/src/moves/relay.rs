@@ -12,6 +12,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
+use types::backup::LogRecord;
 use types::{NodeId, TaskId};
 
 use super::VolumeMoves;
@@ -22,13 +23,16 @@ const BATCH_TIME: Duration = Duration::from_millis(20);
 /// After this time without bytes, an empty message tells the receiver that it has them all.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 
+fn port_for(log: &LogRecord, caller: NodeId) -> Option<u16> {
+    (log.receiver == Some(caller)).then_some(log.port)
+}
+
 impl VolumeMoves {
     /// The port of a running task whose log this node may receive.
     fn log_port(&self, task: TaskId, receiver: Option<NodeId>) -> Option<u16> {
         let notice = self.notices.borrow();
         let order = notice.as_ref()?.backups.iter().find(|order| order.task == Some(task))?;
-        let log = order.record.log.as_ref()?;
-        (receiver.is_some() && log.receiver == receiver).then_some(log.port)
+        port_for(order.record.log.as_ref()?, receiver?)
     }
 
     pub(super) async fn relay(
@@ -92,5 +96,18 @@ impl VolumeMoves {
                 .await
         };
         connect.await.map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_present_receiver_reaches_the_database() {
+        let [receiver, holder] = [1, 2].map(|number| Some(NodeId::from_number(number)));
+        let log = LogRecord { receiver, holder, port: 5, ..LogRecord::default() };
+        let ports = [1, 2, 3].map(|caller| port_for(&log, NodeId::from_number(caller)));
+        assert_eq!(ports, [Some(5), None, None]);
     }
 }

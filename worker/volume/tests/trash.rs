@@ -238,6 +238,8 @@ async fn external_volume_outlives_the_stack_that_has_created_it() {
 fn write_to_db(store: &VolumeStore, bytes: usize) {
     let dir = store.get("db").unwrap().mountpoint.unwrap();
     let mut file = File::create(dir.join(dir.read_dir().unwrap().count().to_string())).unwrap();
+    // For a file that grows, XFS takes more space than it needs, until the file is closed.
+    rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes as u64).unwrap();
     file.write_all(&vec![1; bytes]).unwrap();
     // Btrfs only counts the file once it has committed a transaction.
     rustix::fs::syncfs(file).unwrap();

@@ -181,6 +181,13 @@ mod slow {
     }
 
     #[test]
+    fn two_overlapping_failures_lose_no_write() {
+        let Some(lab) = Playground::is_testable().then(harness::lab).flatten() else { return };
+        let mut example = Example::deploy(Playground::start(lab).unwrap());
+        example.survive("a partition, and the power cut of the successor", lose_successor);
+    }
+
+    #[test]
     fn no_confirmed_write_is_lost() {
         let Some(lab) = Playground::is_testable().then(harness::lab).flatten() else { return };
         let mut example = Example::deploy(Playground::start(lab).unwrap());
@@ -191,7 +198,6 @@ mod slow {
             example.survive("the power cut of the leader", lose_leader),
             example.survive("the power cut of all nodes", lose_all),
             example.survive("a partition", isolate_leader),
-            example.survive("a partition, and the power cut of the successor", lose_successor),
         ];
         let writes = example.writer.writes();
         let confirmed = writes.iter().filter(|write| write.error.is_none()).count();

@@ -150,6 +150,12 @@ mod slow {
         let manager = example.playground.lab().node((former + 1) % MACHINES.len());
         let hostname = wait_ok("a successor", || postgres_cluster::leader_node(manager));
         let successor = [index_of(&hostname)];
+        // Until the third member counts as the standby, no one may lead without the successor.
+        harness::wait_until("a standby", || {
+            let passes =
+                |member: &&str| manager.try_run(&format!("exec {member} check-db")).is_ok();
+            Ok(postgres_cluster::MEMBERS.into_iter().filter(passes).count() == 2)
+        });
         example.cut_power(&successor);
         // It has lost its side of the cut with its link.
         links.retain(|(from, _)| [*from] != successor);

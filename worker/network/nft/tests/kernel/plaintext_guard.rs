@@ -1,14 +1,15 @@
 //! VXLAN packets of encrypted networks only pass through the tunnel.
 
 use std::collections::BTreeSet;
-use std::net::UdpSocket;
+use std::io::ErrorKind;
+use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::Result;
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice};
-use test_machine::{Network, has_namespaces, uninterrupted};
+use test_machine::{Network, eventually, has_namespaces, uninterrupted};
 
-use crate::lab::Namespace;
+use crate::lab::{Namespace, TIMEOUT};
 
 // VXLAN network identifiers. One needs more than 16 bits, so that all three bytes matter.
 const ENCRYPTED: u32 = 4097;
@@ -30,8 +31,19 @@ fn vxlan(vni: u32, source_mac: [u8; 6]) -> Vec<u8> {
     [&header[..], &OTHER_MAC, &source_mac, b"inside"].concat()
 }
 
-/// Whether a datagram reaches `socket`. A drop shows as `EPERM` in the sender, or as a timeout.
+/// Whether a datagram reaches `socket`, however long a busy machine delays it.
 fn arrives(from: &Namespace, to: &str, socket: &UdpSocket, packet: &[u8]) -> Result<bool> {
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    transmit(from, to, socket, packet)
+}
+
+/// A drop shows as `EPERM` in the sender, or as a timeout.
+fn is_dropped(from: &Namespace, to: &str, socket: &UdpSocket, packet: &[u8]) -> Result<bool> {
+    socket.set_read_timeout(Some(Duration::from_millis(200)))?;
+    Ok(!transmit(from, to, socket, packet)?)
+}
+
+fn transmit(from: &Namespace, to: &str, socket: &UdpSocket, packet: &[u8]) -> Result<bool> {
     let any = if to.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
     let sending_socket = from.inside(|| Ok(UdpSocket::bind(any)?))?;
     if sending_socket.send_to(packet, to).is_err() {
@@ -52,6 +64,13 @@ fn connected_pair(network: &Network) -> Result<(Namespace, Namespace)> {
     for (end, number) in [(&sender, 1), (&receiver, 2)] {
         end.ip("link set wg0 up")?;
         end.ip(&format!("addr add 10.99.0.{number}/24 dev wg0"))?;
+    }
+    // The kernel activates a new link later than `ip` returns, and drops its packets until then.
+    for to in [DIRECT_V4, DIRECT_V6, TUNNELED] {
+        eventually(to, || {
+            let connection = sender.inside(|| Ok(TcpStream::connect(to)))?;
+            Ok(connection.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused))
+        })?;
     }
     Ok((sender, receiver))
 }
@@ -76,9 +95,9 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
     let network = Network::new()?;
     let (sender, receiver) = connected_pair(&network)?;
     let socket = receiver.inside(|| Ok(UdpSocket::bind("[::]:4789")?))?;
-    socket.set_read_timeout(Some(Duration::from_millis(200)))?;
     let policy = encrypted_networks();
     let passes = |to: &str, vni| arrives(&sender, to, &socket, &vxlan(vni, MAC));
+    let drops = |to: &str, vni| is_dropped(&sender, to, &socket, &vxlan(vni, MAC));
     // The rules work on the sender and on the receiver independently.
     for end in [&sender, &receiver] {
         let mut guard = PlaintextGuard::open(end.fd())?;
@@ -87,8 +106,8 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
         }
         guard.replace(&policy)?;
         for to in [DIRECT_V4, DIRECT_V6] {
-            assert!(!passes(to, ENCRYPTED)?, "{to}");
-            assert!(!passes(to, ENCRYPTED_EMPTY)?, "{to}");
+            assert!(drops(to, ENCRYPTED)?, "{to}");
+            assert!(drops(to, ENCRYPTED_EMPTY)?, "{to}");
             assert!(passes(to, PLAIN)?, "another network");
         }
         assert!(passes(TUNNELED, ENCRYPTED)?, "through the tunnel");
@@ -100,7 +119,7 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
             EncryptedNetworks { networks: BTreeSet::from([ENCRYPTED_EMPTY]), ..policy.clone() };
         successor.replace(&fewer)?;
         assert!(passes(DIRECT_V4, ENCRYPTED)?);
-        assert!(!passes(DIRECT_V4, ENCRYPTED_EMPTY)?);
+        assert!(drops(DIRECT_V4, ENCRYPTED_EMPTY)?);
         successor.clear()?;
         assert!(passes(DIRECT_V4, ENCRYPTED_EMPTY)?);
     }
@@ -117,24 +136,22 @@ fn tunnel_carries_only_frames_of_known_endpoints() -> Result<()> {
     let bind = |port: u16| receiver.inside(|| Ok(UdpSocket::bind(("0.0.0.0", port))?));
     let vxlan_socket = bind(4789)?;
     let other_socket = bind(4790)?;
-    for socket in [&vxlan_socket, &other_socket] {
-        socket.set_read_timeout(Some(Duration::from_millis(200)))?;
-    }
     let passes = |vni, mac| arrives(&sender, TUNNELED, &vxlan_socket, &vxlan(vni, mac));
-    let other_port_passes =
-        || arrives(&sender, "10.99.0.2:4790", &other_socket, b"another service");
+    let drops = |vni, mac| is_dropped(&sender, TUNNELED, &vxlan_socket, &vxlan(vni, mac));
+    let drops_other_port =
+        || is_dropped(&sender, "10.99.0.2:4790", &other_socket, b"another service");
     PlaintextGuard::open(receiver.fd())?.replace(&encrypted_networks())?;
     assert!(passes(ENCRYPTED, MAC)?);
-    assert!(!passes(ENCRYPTED, OTHER_MAC)?, "an endpoint of another node");
-    assert!(!passes(ENCRYPTED_EMPTY, MAC)?, "not on this network");
-    assert!(!passes(PLAIN, MAC)?, "not an encrypted network");
-    assert!(!other_port_passes()?);
+    assert!(drops(ENCRYPTED, OTHER_MAC)?, "an endpoint of another node");
+    assert!(drops(ENCRYPTED_EMPTY, MAC)?, "not on this network");
+    assert!(drops(PLAIN, MAC)?, "not an encrypted network");
+    assert!(drops_other_port()?);
 
     // A program on the sending node cannot use the tunnel for other packets either.
     PlaintextGuard::open(receiver.fd())?.clear()?;
     PlaintextGuard::open(sender.fd())?.replace(&encrypted_networks())?;
     assert!(passes(ENCRYPTED, OTHER_MAC)?, "only receivers check the MAC");
-    assert!(!passes(PLAIN, MAC)?);
-    assert!(!other_port_passes()?);
+    assert!(drops(PLAIN, MAC)?);
+    assert!(drops_other_port()?);
     Ok(())
 }

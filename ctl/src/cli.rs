@@ -83,75 +83,50 @@ pub(crate) enum Command {
     Restore(Box<backup::restore::Restore>),
     UnlockKey(swarm::unlock_key::UnlockKey),
     /// Manage the swarm
-    Swarm {
-        #[command(subcommand)]
-        command: swarm::Command,
-    },
+    #[command(subcommand)]
+    Swarm(swarm::Command),
     /// Manage nodes
-    Node {
-        #[command(subcommand)]
-        command: node::Command,
-    },
+    #[command(subcommand)]
+    Node(node::Command),
     /// Manage services
-    Service {
-        #[command(subcommand)]
-        command: service::Command,
-    },
+    #[command(subcommand)]
+    Service(service::Command),
     /// Manage the applications that `swarmctl deploy` has started
-    Stack {
-        #[command(subcommand)]
-        command: stack::Command,
-    },
+    #[command(subcommand)]
+    Stack(stack::Command),
     Compose(compose::Compose),
     /// Manage jobs
-    Job {
-        #[command(subcommand)]
-        command: job::Command,
-    },
+    #[command(subcommand)]
+    Job(job::Command),
     /// Manage containers without a service
-    Container {
-        #[command(subcommand)]
-        command: container::Command,
-    },
+    #[command(subcommand)]
+    Container(container::Command),
     #[command(flatten)]
     Containers(container::TopCommand),
     Inspect(inspect::Inspect),
     PortForward(port_forward::PortForward),
     /// Manage secrets
-    Secret {
-        #[command(subcommand)]
-        command: secret::Command,
-    },
+    #[command(subcommand)]
+    Secret(secret::Command),
     /// Manage configs
-    Config {
-        #[command(subcommand)]
-        command: config::Command,
-    },
+    #[command(subcommand)]
+    Config(config::Command),
     /// Manage networks
-    Network {
-        #[command(subcommand)]
-        command: network::Command,
-    },
+    #[command(subcommand)]
+    Network(network::Command),
     /// Manage images
-    Image {
-        #[command(subcommand)]
-        command: image::Command,
-    },
+    #[command(subcommand)]
+    Image(image::Command),
     #[command(flatten)]
     Images(image::TopCommand),
     Build(Box<build::Build>),
     /// Manage builds and their cache
-    #[command(alias = "buildx")]
-    Builder {
-        #[command(subcommand)]
-        command: builder::Command,
-    },
+    #[command(subcommand, alias = "buildx")]
+    Builder(builder::Command),
     Search(search::Search),
     /// Manage the manifests of images in a registry
-    Manifest {
-        #[command(subcommand)]
-        command: manifest::Command,
-    },
+    #[command(subcommand)]
+    Manifest(manifest::Command),
     /// Manage the volumes of a node
     Volume {
         /// Use this node of the swarm instead of the local one
@@ -169,37 +144,25 @@ pub(crate) enum Command {
         command: plugin::Command,
     },
     /// Show the host names of services, and their certificates
-    Route {
-        #[command(subcommand)]
-        command: route::Command,
-    },
+    #[command(subcommand)]
+    Route(route::Command),
     /// Manage the registry logins of the swarm
-    Registry {
-        #[command(subcommand)]
-        command: registry::Command,
-    },
+    #[command(subcommand)]
+    Registry(registry::Command),
     /// Manage the disk space of a node
-    System {
-        #[command(subcommand)]
-        command: system::Command,
-    },
+    #[command(subcommand)]
+    System(system::Command),
     Login(registry::login::Login),
     Logout(registry::logout::Logout),
     /// Manage additional join tokens
-    Token {
-        #[command(subcommand)]
-        command: token::Command,
-    },
+    #[command(subcommand)]
+    Token(token::Command),
     /// Manage remote clients
-    Client {
-        #[command(subcommand)]
-        command: client::Command,
-    },
+    #[command(subcommand)]
+    Client(client::Command),
     /// Manage contexts
-    Context {
-        #[command(subcommand)]
-        command: context::Command,
-    },
+    #[command(subcommand)]
+    Context(context::Command),
     Info(info::Info),
     Overview(overview::Overview),
     Events(events::Events),
@@ -208,10 +171,8 @@ pub(crate) enum Command {
     Doctor(doctor::Doctor),
     DockerCheck(docker_check::DockerCheck),
     /// Look into the daemon of this node
-    Debug {
-        #[command(subcommand)]
-        command: debug::Command,
-    },
+    #[command(subcommand)]
+    Debug(debug::Command),
     Version(version::Version),
 }
 
@@ -220,7 +181,7 @@ impl Cli {
         let target = self.selection().target()?;
         // Context commands must work even if the current context is damaged.
         let selected_host = match self.command {
-            Command::Context { .. } => Host::at_address(HOST_DEFAULT.to_owned()),
+            Command::Context(_) => Host::at_address(HOST_DEFAULT.to_owned()),
             _ => target.host()?,
         };
         let host = &selected_host
@@ -240,34 +201,34 @@ impl Cli {
             Command::Backup(command) => command.run(host).await,
             Command::Restore(command) => Box::pin(command.run(host)).await,
             Command::UnlockKey(command) => command.run(host).await,
-            Command::Swarm { command } => command.run(host).await,
-            Command::Node { command } => Box::pin(command.run(host)).await,
-            Command::Service { command } => Box::pin(command.run(host)).await,
-            Command::Stack { command } => Box::pin(command.run(host)).await,
+            Command::Swarm(command) => command.run(host).await,
+            Command::Node(command) => Box::pin(command.run(host)).await,
+            Command::Service(command) => Box::pin(command.run(host)).await,
+            Command::Stack(command) => Box::pin(command.run(host)).await,
             Command::Compose(command) => command.run(host).await,
-            Command::Job { command } => command.run(host).await,
-            Command::Container { command } => command.run(host).await,
+            Command::Job(command) => command.run(host).await,
+            Command::Container(command) => command.run(host).await,
             Command::Containers(command) => command.run(host).await,
             Command::Inspect(command) => Box::pin(command.run(host)).await,
             Command::PortForward(command) => Box::pin(command.run(host)).await,
-            Command::Secret { command } => command.run(host).await,
-            Command::Config { command } => command.run(host).await,
-            Command::Network { command } => command.run(host).await,
-            Command::Image { command } => command.run(host).await,
+            Command::Secret(command) => command.run(host).await,
+            Command::Config(command) => command.run(host).await,
+            Command::Network(command) => command.run(host).await,
+            Command::Image(command) => command.run(host).await,
             Command::Images(command) => command.run(host).await,
             Command::Build(command) => command.run(host).await,
-            Command::Builder { command } => command.run(host).await,
+            Command::Builder(command) => command.run(host).await,
             Command::Search(command) => command.run().await,
-            Command::Manifest { command } => command.run().await,
+            Command::Manifest(command) => command.run().await,
             Command::Volume { node, command } => {
                 command.run(&host.with_node(node.as_deref())).await
             }
             Command::Plugin { node, command } => {
                 command.run(&host.with_node(node.as_deref())).await
             }
-            Command::Route { command } => command.run(host).await,
-            Command::Registry { command } => command.run(host).await,
-            Command::System { command } => command.run(host).await,
+            Command::Route(command) => command.run(host).await,
+            Command::Registry(command) => command.run(host).await,
+            Command::System(command) => command.run(host).await,
             Command::Login(command) => command.run(host).await,
             Command::Logout(command) => command.run(),
             Command::Info(command) => command.run(host).await,
@@ -277,11 +238,11 @@ impl Cli {
             Command::Dashboard(command) => Box::pin(command.run(host)).await,
             Command::Doctor(command) => command.run(host).await,
             Command::DockerCheck(command) => command.run().await,
-            Command::Debug { command } => command.run(host).await,
+            Command::Debug(command) => command.run(host).await,
             Command::Version(command) => command.run(host).await,
-            Command::Token { command } => command.run(host).await,
-            Command::Client { command } => command.run(host).await,
-            Command::Context { command } => command.run(match &target {
+            Command::Token(command) => command.run(host).await,
+            Command::Client(command) => command.run(host).await,
+            Command::Context(command) => command.run(match &target {
                 Target::Context(name) => name,
                 // A host overrides all contexts. The empty name says that none is in use.
                 Target::Host(_) => "",

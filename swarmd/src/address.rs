@@ -18,6 +18,8 @@ pub(crate) mod wireguard_port;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use itertools::Itertools as _;
+
 /// Default port for traffic between nodes.
 pub const PORT_DEFAULT: u16 = types::network::MANAGER_PORT_DEFAULT;
 
@@ -66,19 +68,14 @@ fn describe_ambiguity(addresses: &[IpAddr]) -> String {
     if addresses.is_empty() {
         return "only loopback addresses".to_owned();
     }
-    format!("several ({})", join(addresses))
+    format!("several ({})", addresses.iter().join(", "))
 }
 
 fn describe_choices(addresses: &[IpAddr]) -> String {
     if addresses.is_empty() {
         return "the addresses of this machine, which has none".to_owned();
     }
-    join(addresses)
-}
-
-fn join(addresses: &[IpAddr]) -> String {
-    let texts: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-    texts.join(", ")
+    addresses.iter().join(", ")
 }
 
 /// Name prefixes of the bridges of container engines and virtual machines; the last two are those of
@@ -234,13 +231,7 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 
 /// The first address of each family.
 fn first_per_family(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
-    let mut found: Vec<IpAddr> = Vec::new();
-    for address in addresses {
-        if found.iter().all(|known| known.is_ipv4() != address.is_ipv4()) {
-            found.push(address);
-        }
-    }
-    found
+    addresses.unique_by(IpAddr::is_ipv4).collect()
 }
 
 /// Parses the address of a manager. It is on another machine, so no interface name is accepted.

@@ -16,6 +16,7 @@ use crate::address::advertise::bind_listener;
 use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
+use crate::expiry::remove_expired_stacks;
 use crate::local_socket::control_proxy::ControlProxy;
 use crate::maintenance::MaintenanceService;
 use crate::membership::{Init, Initialized, Join, Membership};
@@ -70,6 +71,7 @@ impl Daemon {
         let maintenance = MaintenanceService::new(&options.socket, &engine);
         let own_node = NodeServices::new(&machine, maintenance, &events.journal);
         let containers = ContainerRouter::new(own_node, &control, &peers, &events, &tasks);
+        tasks.spawn_endless("expiry", remove_expired_stacks(control.clone(), containers.clone()));
         let environment = Arc::new(Environment {
             state_dir,
             files,

@@ -9,7 +9,7 @@ use proto::events as wire;
 use proto::events::events_server::{Events, EventsServer};
 use proto::rpc::Responses;
 use tonic::{Request, Response, Status};
-use transport::authorize::{self, Caller};
+use transport::authorize::{self, Caller, Origin};
 use types::filter::Filter;
 use types::{EventFilter, EventQuery, Timestamp};
 use worker::NodeEvents;
@@ -49,12 +49,17 @@ impl EventSource {
     }
 
     /// The events that match a query and that the caller may see, in order.
-    async fn stream(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
+    async fn stream(&self, origin: &Origin, query: EventQuery) -> Result<EventStream, Status> {
+        let caller = origin.peer.caller();
         match self.control.caught_up_api().await {
-            Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
+            Ok(api) => {
+                api.on_behalf_of(origin, "Watch").watch_events(query).map_err(api_grpc::status::of)
+            }
             // A manager that is unavailable does not fall back to the events of this machine,
-            // because users would mistake them for those of the cluster.
-            Err(unavailable) if self.control.is_manager() => Err(unavailable),
+            // because users would mistake them for those of the cluster. Only a manager knows stacks.
+            Err(unavailable) if self.control.is_manager() || caller == Caller::Deployer => {
+                Err(unavailable)
+            }
             // This node is not a manager. `watch_as` hides the events that the caller may not see.
             Err(_) => {
                 watch_as(caller, query, |visible| self.journal.watch(visible, Timestamp::now()))
@@ -72,9 +77,9 @@ impl EventSource {
         request: Request<wire::WatchRequest>,
         audit_events: AuditEvents,
     ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
-        let caller = authorize::caller(&request)?;
+        let origin = *authorize::origin(&request)?;
         let query = decode_query(request.into_inner(), audit_events)?;
-        let events = self.stream(caller, query).await?;
+        let events = self.stream(&origin, query).await?;
         Ok(Response::new(events.map(|batch| Ok(encode_batch(&batch))).boxed()))
     }
 }

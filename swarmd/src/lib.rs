@@ -23,6 +23,7 @@ mod docker_api;
 mod environment;
 mod error;
 mod events;
+mod expiry;
 mod local_socket;
 mod local_status;
 mod logging;
@@ -49,8 +50,8 @@ pub use maintenance::check_upgrade;
 pub use membership::{Init, Initialized, Join};
 pub use options::config_file;
 pub use options::{
-    EngineChoice, KEY_PERIOD_DEFAULT, Options, RUN_DIR_DEFAULT, RaftTiming, SOCKET_DEFAULT,
-    STATE_DIR_DEFAULT,
+    ContainerOptions, EngineChoice, KEY_PERIOD_DEFAULT, Options, RUN_DIR_DEFAULT, RaftTiming,
+    SOCKET_DEFAULT, STATE_DIR_DEFAULT,
 };
 pub use process::harden;
 pub use process::memory;

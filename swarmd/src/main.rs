@@ -12,9 +12,9 @@ use sd_notify::NotifyState;
 use swarmd::config_file::{self, ConfigFile, Ignored};
 use swarmd::state_dir::StateDir;
 use swarmd::{
-    Daemon, EngineChoice, LocalNodeState, LogLevels, LogOutput, NodeResources, Options,
-    RUN_DIR_DEFAULT, RaftTiming, RecentLog, SOCKET_DEFAULT, STATE_DIR_DEFAULT, harden, memory,
-    service_manager, socket_group,
+    ContainerOptions, Daemon, EngineChoice, LocalNodeState, LogLevels, LogOutput, NodeResources,
+    Options, RUN_DIR_DEFAULT, RaftTiming, RecentLog, SOCKET_DEFAULT, STATE_DIR_DEFAULT, harden,
+    memory, service_manager, socket_group,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -386,7 +386,7 @@ impl Arguments {
             docker_names: self.docker_names,
             socket_gid: group.map(|group| socket_group::gid(group, group_file)).transpose()?,
             engine_labels: self.engine_labels.into_iter().collect(),
-            engine: EngineChoice::Containers {
+            engine: EngineChoice::Containers(ContainerOptions {
                 shim: self.shim,
                 cgroup_parent: self.cgroup_parent,
                 userns_remap: self.userns_remap,
@@ -414,7 +414,7 @@ impl Arguments {
                 resources: NodeResources::parse(&self.generic_resources)
                     .map_err(|problem| anyhow!("--node-generic-resource {problem}"))?,
                 log_driver,
-            },
+            }),
             cert_expiry_min: Duration::from_secs(self.cert_expiry_min),
             raft: RaftTiming {
                 heartbeat_ms: self.raft.raft_heartbeat,

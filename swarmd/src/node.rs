@@ -144,40 +144,36 @@ impl NodeHandle {
         self.commands.is_closed()
     }
 
+    /// Sends a command and waits for its result. Fails with `if_ended` once the node has ended.
+    async fn request<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,
+        if_ended: Error,
+    ) -> Result<T, Error> {
+        let (response, receiver) = oneshot::channel();
+        self.commands.send(command(response)).await.map_err(|_| if_ended)?;
+        receiver.await.map_err(|_| Error::Stopping)?
+    }
+
     /// Leaves the swarm and removes its state. A running or locked manager requires `force`.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
-        let (response, receiver) = oneshot::channel();
-        // The channel is closed once the node has ended.
-        self.commands
-            .send(Command::Leave { force, response })
-            .await
-            .map_err(|_| Error::NotMember)?;
-        receiver.await.map_err(|_| Error::Stopping)?
+        self.request(|response| Command::Leave { force, response }, Error::NotMember).await
     }
 
     /// Decrypts the keys of a locked node and starts it.
     pub(crate) async fn unlock(&self, key: UnlockKey) -> Result<(), Error> {
-        let (response, receiver) = oneshot::channel();
-        self.commands
-            .send(Command::Unlock { key, response })
-            .await
-            .map_err(|_| Error::NotLocked)?;
-        receiver.await.map_err(|_| Error::Stopping)?
+        self.request(|response| Command::Unlock { key, response }, Error::NotLocked).await
     }
 
     /// Saves other settings, restarts agent and manager with them, and returns them.
     pub(crate) async fn change_settings(&self, change: SettingsChange) -> Result<Settings, Error> {
-        let (response, receiver) = oneshot::channel();
-        let command = Command::ChangeSettings { change, response };
-        self.commands.send(command).await.map_err(|_| Error::NotMember)?;
-        receiver.await.map_err(|_| Error::Stopping)?
+        self.request(|response| Command::ChangeSettings { change, response }, Error::NotMember)
+            .await
     }
 
     /// The means to reach the managers. Fails if the node is locked.
     pub(crate) async fn managers(&self) -> Result<Managers, Error> {
-        let (response, receiver) = oneshot::channel();
-        self.commands.send(Command::Managers { response }).await.map_err(|_| Error::NotMember)?;
-        receiver.await.map_err(|_| Error::Stopping)?
+        self.request(|response| Command::Managers { response }, Error::NotMember).await
     }
 
     /// The running manager, if there is one.

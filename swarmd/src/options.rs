@@ -83,32 +83,36 @@ impl Default for RaftTiming {
 #[derive(Clone)]
 pub enum EngineChoice {
     /// Containers on this machine.
-    Containers {
-        /// The containers' parent process; `None` means `swarm-shim` next to this program.
-        shim: Option<PathBuf>,
-        /// Parent cgroup of the containers. Nodes on the same machine need different ones.
-        cgroup_parent: String,
-        /// Host IDs of the containers' users. `None` means the user namespace of the host.
-        userns_remap: Option<IdRange>,
-        /// Whether containers have SELinux labels, if this machine supports them.
-        selinux_enabled: bool,
-        /// Rotation period for the keys of encrypted networks.
-        key_period: Duration,
-        /// The implementation that encrypts networks.
-        wireguard: Wireguard,
-        /// Whether the daemon adds its interfaces to the firewall of the host.
-        firewall: worker::FirewallIntegration,
-        /// Whether published ports obey that firewall.
-        port_access: worker::PortAccess,
-        /// Default address and options of local bridge networks.
-        bridge_defaults: worker::BridgeDefaults,
-        /// Generic resources of the node, such as GPUs.
-        resources: NodeResources,
-        /// Log driver of tasks without their own.
-        log_driver: LogDriver,
-    },
+    Containers(ContainerOptions),
     /// An engine that a test has prepared.
     Given(Engine),
+}
+
+/// Settings of the engine for containers.
+#[derive(Clone)]
+pub struct ContainerOptions {
+    /// The containers' parent process; `None` means `swarm-shim` next to this program.
+    pub shim: Option<PathBuf>,
+    /// Parent cgroup of the containers. Nodes on the same machine need different ones.
+    pub cgroup_parent: String,
+    /// Host IDs of the containers' users. `None` means the user namespace of the host.
+    pub userns_remap: Option<IdRange>,
+    /// Whether containers have SELinux labels, if this machine supports them.
+    pub selinux_enabled: bool,
+    /// Rotation period for the keys of encrypted networks.
+    pub key_period: Duration,
+    /// The implementation that encrypts networks.
+    pub wireguard: Wireguard,
+    /// Whether the daemon adds its interfaces to the firewall of the host.
+    pub firewall: worker::FirewallIntegration,
+    /// Whether published ports obey that firewall.
+    pub port_access: worker::PortAccess,
+    /// Default address and options of local bridge networks.
+    pub bridge_defaults: worker::BridgeDefaults,
+    /// Generic resources of the node, such as GPUs.
+    pub resources: NodeResources,
+    /// Log driver of tasks without their own.
+    pub log_driver: LogDriver,
 }
 
 /// The parts of the daemon that an engine for containers uses.
@@ -126,49 +130,36 @@ impl EngineChoice {
     /// The implementation that encrypts networks. `None` if the engine runs no containers.
     pub(crate) fn wireguard(&self) -> Option<Wireguard> {
         match self {
-            Self::Containers { wireguard, .. } => Some(*wireguard),
+            Self::Containers(chosen) => Some(chosen.wireguard),
             Self::Given(_) => None,
         }
     }
 
     pub(crate) fn open(self, parts: EngineParts<'_>) -> Result<Engine, Error> {
-        let EngineParts { state_dir, images, volumes, engine_labels, warnings, events, tasks } =
-            parts;
-        let options = match self {
+        let chosen = match self {
             Self::Given(engine) => return Ok(engine),
-            Self::Containers {
-                shim,
-                cgroup_parent,
-                userns_remap,
-                selinux_enabled,
-                key_period,
-                wireguard,
-                firewall,
-                port_access,
-                bridge_defaults,
-                resources,
-                log_driver,
-            } => EngineOptions {
-                state_dir: state_dir.worker(),
-                run_dir: state_dir.run_dir().to_owned(),
-                shim: shim.map_or(ProgramSource::BesideExecutable, ProgramSource::Path),
-                cgroup_parent,
-                userns_remap,
-                selinux_enabled,
-                datapath: Some(ProgramSource::BesideExecutable),
-                key_timing: KeyTiming::every(key_period),
-                volumes: volumes.clone(),
-                wireguard,
-                firewall,
-                port_access,
-                bridge_defaults,
-                engine_labels,
-                resources,
-                log_driver,
-                events: events.clone(),
-                warnings,
-            },
+            Self::Containers(chosen) => chosen,
         };
-        Ok(Engine::open(options, images, tasks)?)
+        let options = EngineOptions {
+            state_dir: parts.state_dir.worker(),
+            run_dir: parts.state_dir.run_dir().to_owned(),
+            shim: chosen.shim.map_or(ProgramSource::BesideExecutable, ProgramSource::Path),
+            cgroup_parent: chosen.cgroup_parent,
+            userns_remap: chosen.userns_remap,
+            selinux_enabled: chosen.selinux_enabled,
+            datapath: Some(ProgramSource::BesideExecutable),
+            key_timing: KeyTiming::every(chosen.key_period),
+            volumes: parts.volumes.clone(),
+            wireguard: chosen.wireguard,
+            firewall: chosen.firewall,
+            port_access: chosen.port_access,
+            bridge_defaults: chosen.bridge_defaults,
+            engine_labels: parts.engine_labels,
+            resources: chosen.resources,
+            log_driver: chosen.log_driver,
+            events: parts.events.clone(),
+            warnings: parts.warnings,
+        };
+        Ok(Engine::open(options, parts.images, parts.tasks)?)
     }
 }

@@ -3,6 +3,7 @@
 
 mod caller;
 mod clients;
+mod developer;
 mod flood;
 mod network;
 mod roles;

@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 
 use crate::build;
 
-/// Crates that add no code to a program, so that each crate may use them.
-const ALLOWED_EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
+/// Crates that only extend the language and have no I/O, so that each crate may use them.
+const ALLOWED_EVERYWHERE: [&str; 4] = ["swarm-features", "swarm-boxed", "derive_more", "itertools"];
 
 /// The only crate below `worker` that front ends (the crates in `api` and `ctl`) may use.
 const MACHINE_API: &str = "worker/api";
@@ -389,7 +389,7 @@ pub(crate) fn packages(root: &Path) -> Result<Vec<Package>> {
                 continue;
             }
             match used["path"].as_str() {
-                Some(_) if ALLOWED_EVERYWHERE.contains(&name.as_str()) => {}
+                _ if ALLOWED_EVERYWHERE.contains(&name.as_str()) => {}
                 Some(path) => found.internal.push((relative(Path::new(path)), name)),
                 None => found.external.push(name),
             }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::incremental::Incremental;
@@ -231,9 +231,7 @@ fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> 
     if let Some(progress) = progress {
         progress.join().expect("the progress thread does not panic");
     }
-    if !status.success() {
-        bail!("the build failed: {status}");
-    }
+    ensure!(status.success(), "the build failed: {status}");
     Ok((executables, diagnostics.len()))
 }
 
@@ -312,22 +310,23 @@ pub(crate) fn lab_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// Runs one of the built `programs` as a [`lab_command`], with their directory in [`BIN_DIR_VAR`].
+pub(crate) fn run_in_lab(programs: &Path, name: &str, args: &[&str]) -> Result<()> {
+    run(lab_command(programs.join(name)).args(args).env(BIN_DIR_VAR, programs))
+}
+
 /// Runs a command and fails if it does.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("failed to run {command:?}"))?;
-    if !status.success() {
-        bail!("{command:?} failed: {status}");
-    }
+    ensure!(status.success(), "{command:?} failed: {status}");
     Ok(())
 }
 
 /// Runs a command and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let result = command.output().with_context(|| format!("failed to run {command:?}"))?;
-    if !result.status.success() {
-        let error = String::from_utf8_lossy(&result.stderr);
-        bail!("{command:?} failed: {}", error.trim());
-    }
+    let error = String::from_utf8_lossy(&result.stderr);
+    ensure!(result.status.success(), "{command:?} failed: {}", error.trim());
     Ok(String::from_utf8(result.stdout)?)
 }
 

@@ -232,11 +232,6 @@ fn print_sizes(files: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-/// Builds, packs and checks the programs for one architecture. Returns the created files.
-fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
-    pack_and_check(&build_programs(release)?, directory, release)
-}
-
 /// Returns the directory of the programs. If [`BIN_DIR_VAR`] names one, nothing is built.
 fn build_programs(release: &Release) -> Result<PathBuf> {
     match std::env::var_os(BIN_DIR_VAR) {

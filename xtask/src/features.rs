@@ -84,6 +84,7 @@ fn compare(packages: &[Package<'_>], problems: &mut Vec<String>) {
 }
 
 /// The features that cargo selects for these packages.
+#[derive(Default)]
 struct Selection<'a, 'p> {
     packages: &'p [Package<'a>],
     selected: &'p [usize],
@@ -97,14 +98,7 @@ struct Selection<'a, 'p> {
 
 impl<'a, 'p> Selection<'a, 'p> {
     fn new(packages: &'p [Package<'a>], selected: &'p [usize], with_tests: bool) -> Self {
-        let mut selection = Self {
-            packages,
-            selected,
-            with_tests,
-            features: HashMap::new(),
-            active: HashSet::new(),
-            weak_features: Vec::new(),
-        };
+        let mut selection = Self { packages, selected, with_tests, ..Self::default() };
         for package in selected {
             let has_default = packages[*package].features.contains_key("default");
             let default: &[&str] = if has_default { &["default"] } else { &[] };

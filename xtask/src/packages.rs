@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::build;
 
@@ -234,9 +234,7 @@ pub(crate) fn first_missing(tools: &[Tool]) -> Option<&'static str> {
 /// Fails unless the user is root and can create mount and network namespaces.
 pub(crate) fn require_root(command: &str) -> Result<()> {
     require_mount_namespaces()?;
-    if !is_root() {
-        bail!("cargo xtask {command} must run as root: it creates network namespaces");
-    }
+    ensure!(is_root(), "cargo xtask {command} must run as root: it creates network namespaces");
     Ok(())
 }
 
@@ -245,12 +243,11 @@ pub(crate) fn require_mount_namespaces() -> Result<()> {
     let Ok(mounts) = std::fs::read_to_string("/proc/self/mountinfo") else {
         bail!("/proc is not mounted: run `mount -t proc proc /proc` first");
     };
-    if !is_root_mounted(&mounts) {
-        bail!(
-            "/ is not a mount point, so no mount namespaces can be created: before `chroot DIR`, run \
-             `mount --rbind DIR DIR`"
-        );
-    }
+    ensure!(
+        is_root_mounted(&mounts),
+        "/ is not a mount point, so no mount namespaces can be created: before `chroot DIR`, run \
+         `mount --rbind DIR DIR`"
+    );
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use crate::{build, packages};
 
@@ -40,9 +40,7 @@ pub(crate) fn run() -> Result<()> {
         lines.push(line);
     }
     let status = demo.wait()?;
-    if !status.success() {
-        bail!("the demo failed: {status}");
-    }
+    ensure!(status.success(), "the demo failed: {status}");
     let path = build::root().join(SVG_FILE);
     std::fs::write(&path, render(&lines))
         .with_context(|| format!("failed to write {}", path.display()))?;

@@ -189,7 +189,7 @@ fn read_files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
     read.collect()
 }
 
-fn paths_below(root: &Path) -> Result<Vec<std::path::PathBuf>> {
+pub(crate) fn paths_below(root: &Path) -> Result<Vec<std::path::PathBuf>> {
     let mut found = vec![];
     let mut unvisited = vec![root.to_owned()];
     while let Some(directory) = unvisited.pop() {

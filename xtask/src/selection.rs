@@ -1,12 +1,13 @@
 //! Selects tests by their name or package. Reads their names from the source, because building all
 //! tests takes minutes. *The programs* are `swarmd`, `swarmctl` and their helpers.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::build::{self, Executable};
 use crate::incremental::Incremental;
+use crate::released::paths_below;
 
 /// The package with which tests run the programs.
 const HARNESS_PACKAGE: &str = "swarm-harness";
@@ -62,9 +63,7 @@ impl<'a> Selection<'a> {
             }
         }
         let targets = targets(&packages, &names)?;
-        if targets.is_empty() {
-            bail!("no test matches {}", arguments.join(" "));
-        }
+        ensure!(!targets.is_empty(), "no test matches {}", arguments.join(" "));
         Ok(Self { names, targets })
     }
 
@@ -152,10 +151,10 @@ fn sources_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
     let directory = source.parent().context("a source file has a directory")?;
     // Any other file, such as `tests/a.rs`, shares its directory with other executables.
     let has_own_directory = source.ends_with("main.rs") || source.ends_with("lib.rs");
-    let files = if has_own_directory { source_files(directory)? } else { vec![source.to_owned()] };
+    let files = if has_own_directory { paths_below(directory)? } else { vec![source.to_owned()] };
     let mut found = vec![];
-    for file in files {
-        let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    for file in files.iter().filter(|file| file.extension() == Some("rs".as_ref())) {
+        let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
         let module = file.strip_prefix(directory)?.with_extension("").display().to_string();
         let is_selected = |test: &str| {
             names.is_empty() || names.iter().any(|name| may_match(name, &module, test))
@@ -165,19 +164,6 @@ fn sources_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
         }
     }
     Ok(found)
-}
-
-fn source_files(directory: &Path) -> Result<Vec<PathBuf>> {
-    let mut files = vec![];
-    for entry in std::fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            files.extend(source_files(&path)?);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            files.push(path);
-        }
-    }
-    Ok(files)
 }
 
 /// The name of the first function after each test attribute.

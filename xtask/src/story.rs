@@ -13,8 +13,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("story")?;
     packages::install(packages::PLAYGROUND);
     let programs = build::programs_with(&["swarm-chaos"])?;
-    let mut command = build::lab_command(programs.join("swarm-chaos"));
-    build::run(command.arg("story").args(options).env(build::BIN_DIR_VAR, programs))
+    build::run_in_lab(&programs, "swarm-chaos", &[&["story"], options].concat())
 }
 
 /// Each guide has a step, or the table gives a reason why it has none.

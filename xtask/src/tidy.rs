@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::guarantees::{Tests, in_backticks};
 use crate::{
@@ -86,9 +86,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         errors.push(format!("{error:#}"));
     }
     features::check(&mut errors)?;
-    if !errors.is_empty() {
-        bail!("tidy:\n  {}", errors.join("\n  "));
-    }
+    ensure!(errors.is_empty(), "tidy:\n  {}", errors.join("\n  "));
     Ok(())
 }
 

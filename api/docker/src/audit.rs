@@ -1,5 +1,6 @@
 //! Selects the calls that the audit log records, and names the object of each.
 
+use itertools::Itertools as _;
 use serde_json::{Map, Value};
 use transport::authorize::Caller;
 use types::EventKind;
@@ -68,8 +69,7 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
         _ => EventKind::Daemon,
     };
     let query_text = |request: &Request, names: &[&str]| {
-        let values = names.iter().flat_map(|name| request.query.all(name));
-        values.collect::<Vec<_>>().join(" ")
+        names.iter().flat_map(|name| request.query.all(name)).join(" ")
     };
     let key = request.key().to_owned();
     // `subject` is a second name, such as a new container's image, and empty if there is none.
@@ -98,11 +98,10 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
 async fn body_field(request: &mut Request, name: &str) -> String {
     let body = request.object().await;
     let fields = body.iter().flat_map(Map::iter);
-    let values: Vec<&str> = fields
+    let text = fields
         .filter(|(key, _)| key.eq_ignore_ascii_case(name))
         .filter_map(|(_, value)| Value::as_str(value))
-        .collect();
-    let text = values.join(" ");
+        .join(" ");
     request.read_ahead = Some(body);
     text
 }

@@ -1,7 +1,8 @@
 //! Generates the parts of the documentation that compare this API with Docker's.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
+
+use itertools::Itertools as _;
 
 use crate::refused;
 use crate::route::{Action, Route};
@@ -42,15 +43,11 @@ fn refusal_tables() -> String {
 
 /// A list with one line for each kind of object.
 fn supported_calls() -> String {
-    let mut calls_by_kind: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for route in ROUTES {
-        if matches!(route.action, Action::Handle(_)) {
-            let calls = calls_by_kind.entry(object_kind(route)).or_default();
-            calls.push(list_entry(route));
-        }
-    }
+    let handled = ROUTES.iter().filter(|route| matches!(route.action, Action::Handle(_)));
+    let calls_by_kind =
+        handled.map(|route| (object_kind(route), list_entry(route))).into_group_map();
     let mut text = String::new();
-    for (kind, calls) in calls_by_kind {
+    for (kind, calls) in calls_by_kind.into_iter().sorted() {
         writeln!(text, "- **{kind}**: {}", calls.join(", ")).expect("a `String` cannot fail");
     }
     text

@@ -114,10 +114,7 @@ impl From<ControlError> for Error {
                 let kinds = types::risk::RiskKinds::unaccepted(&risks);
                 let label = types::service::labels::ACCEPT;
                 let advice = format!("set the label {label}={kinds} in the same change");
-                return Self::new(
-                    StatusCode::CONFLICT,
-                    format!("{text}. To take this risk, {advice}"),
-                );
+                return Self::conflict(format!("{text}. To take this risk, {advice}"));
             }
             ControlError::Filter(_) | ControlError::Ambiguous { .. } => return Self::invalid(text),
             ControlError::Invalid(_) | ControlError::Objects(_) => RpcCode::InvalidArgument,

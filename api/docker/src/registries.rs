@@ -194,7 +194,11 @@ pub(crate) async fn login(mut request: Request) -> Answer {
 /// the registry fails, returns the digest on the nodes, so clients can pin a locally built image.
 pub(crate) async fn describe(request: Request) -> Answer {
     let name = name::parse(request.key(), "")?;
-    let client = request.api.machine.images.registry().clone().with_single_attempt();
+    // Clients pin services to the result, so a needless new digest would replace their tasks.
+    let tag = name.clone().with_default_tag();
+    let of_swarm = request.api.daemon.cluster().and_then(|swarm| swarm.registry_for(&tag, None));
+    let of_machine = || request.api.machine.images.registry().clone();
+    let client = of_swarm.unwrap_or_else(of_machine).with_single_attempt();
     let credentials = credentials::for_image(&request.headers, &name);
     let describing = description(&client, &name, credentials.as_ref());
     let registry_failure = match tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await {
@@ -228,7 +232,7 @@ async fn description(
     name: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<(Descriptor, Document, Vec<PlatformFields>), registry::Error> {
-    let descriptor = client.resolve(name, credentials).await?;
+    let descriptor = Box::pin(client.resolve_unless_unmoved(name, credentials)).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
     let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string())?;
     let platforms = match &document {

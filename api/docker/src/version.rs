@@ -1,11 +1,10 @@
 //! Versions of Docker's API.
 
-use std::fmt;
-
 use crate::Error;
 
 /// A version `1.N` of the API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("1.{_0}")]
 pub(crate) struct Version(pub(crate) u16);
 
 impl Version {
@@ -51,12 +50,6 @@ fn too_old(version: &str) -> Error {
          your client to a newer version",
         Version::MIN
     ))
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "1.{}", self.0)
-    }
 }
 
 #[cfg(test)]

@@ -123,8 +123,7 @@ pub(crate) async fn login_registry(
     api: &ControlApi,
     request: wire::LoginRegistryRequest,
 ) -> Result<wire::LoginRegistryResponse, Error> {
-    let wire::LoginRegistryRequest { registry, credentials } = request;
-    api.login_registry(&registry, &credentials).await?;
+    api.login_registry(&request.registry, &request.credentials).await?;
     Ok(wire::LoginRegistryResponse {})
 }
 

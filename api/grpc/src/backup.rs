@@ -4,7 +4,7 @@ use control_api::{ControlApi, Error, RestoreEffects, RestoreService, Restoring};
 use proto::control as wire;
 use types::backup::{Origin, Replay, RestoreKind};
 
-use crate::convert::malformed;
+use crate::convert::{malformed, texts};
 use crate::volume_move::unless_empty;
 
 pub(crate) async fn list(
@@ -76,7 +76,7 @@ pub(crate) async fn restore(
     Ok(match api.restore_service(restore).await? {
         Restoring::Started(id) => wire::RestoreServiceResponse {
             id,
-            warnings: crate::warnings(&api.risks_of_move(id))
+            warnings: texts(&api.risks_of_move(id))
                 .into_iter()
                 .chain(origin.as_ref().and_then(|_| api.warning_of_partial_restore(id)))
                 .collect(),

@@ -3,7 +3,7 @@
 use control_api::{ControlApi, Error, UpdateContent};
 use proto::control as wire;
 
-use crate::convert::{filters, object, parse, version};
+use crate::convert::{filters, object, parse, texts, version};
 
 /// The public key with which clients encrypt the data of secrets.
 pub(crate) async fn get_seal_key(
@@ -64,7 +64,7 @@ macro_rules! content_rpcs {
             Ok(wire::$update_response {
                 $object_field: Some((&*changed.content).into()),
                 services: changed.services.iter().map(|service| (&**service).into()).collect(),
-                warnings: [changed.warnings, crate::warnings(&changed.risks)].concat(),
+                warnings: [changed.warnings, texts(&changed.risks)].concat(),
             })
         }
 

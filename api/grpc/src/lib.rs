@@ -140,7 +140,7 @@ macro_rules! control_service {
                         None
                     };
                     let response = span.run($function(&api, request.into_inner())).await;
-                    respond(response.map_err(status::of), unconfirmed)
+                    respond(response.map_err(|error| status::of(api.explain(error))), unconfirmed)
                 }
             )*
             $(
@@ -248,8 +248,4 @@ control_service! {
         watch_stack(WatchStackRequest) -> StackProgress = service::watch_stack;
         service_logs(ServiceLogsRequest) -> ServiceLogsResponse = service::logs;
     }
-}
-
-fn warnings(risks: &[types::risk::Risk]) -> Vec<String> {
-    risks.iter().map(ToString::to_string).collect()
 }

@@ -78,8 +78,7 @@ pub(crate) async fn disconnect(
     api: &ControlApi,
     request: wire::DisconnectNetworkRequest,
 ) -> Result<wire::DisconnectNetworkResponse, Error> {
-    let wire::DisconnectNetworkRequest { network, task } = request;
-    api.disconnect_network(&network, &task).await?;
+    api.disconnect_network(&request.network, &request.task).await?;
     Ok(wire::DisconnectNetworkResponse {})
 }
 

@@ -7,7 +7,7 @@ use proto::control as wire;
 use types::drain::STEP_TIMEOUT_DEFAULT;
 use types::reboot::BootId;
 
-use crate::convert::{filters, object, parse, version};
+use crate::convert::{filters, object, parse, texts, version};
 
 pub(crate) async fn list(
     api: &ControlApi,
@@ -68,7 +68,7 @@ pub(crate) async fn remove(
     request: wire::RemoveNodeRequest,
 ) -> Result<wire::RemoveNodeResponse, Error> {
     let abandoned_volumes = api.volumes_forgotten_with(&request.key);
-    let warnings = crate::warnings(&api.risks_of_node_removal(&request.key));
+    let warnings = texts(&api.risks_of_node_removal(&request.key));
     let id = api.remove_node(&request.key, request.force).await?;
     Ok(wire::RemoveNodeResponse {
         id: id.to_string(),

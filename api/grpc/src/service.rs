@@ -11,7 +11,7 @@ use proto::control::plan_service_request::Change;
 use types::deployment::progress::TaskProgress;
 use types::deployment::verdict::Goal;
 
-use crate::convert::{enum_value, filters, object, parse, required, version};
+use crate::convert::{enum_value, filters, object, parse, required, texts, version};
 
 pub(crate) async fn create(
     api: &ControlApi,
@@ -142,7 +142,7 @@ pub(crate) async fn rebalance(
     Ok(wire::RebalanceResponse {
         moves: moves.collect(),
         skipped: plan.skipped,
-        warnings: crate::warnings(&plan.risks),
+        warnings: texts(&plan.risks),
     })
 }
 
@@ -165,7 +165,7 @@ pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveServiceRequest,
 ) -> Result<wire::RemoveServiceResponse, Error> {
-    let mut warnings = crate::warnings(&api.risks_of_service_removal(&request.key)?);
+    let mut warnings = texts(&api.risks_of_service_removal(&request.key)?);
     warnings.extend(api.service_removal_interruptions(&request.key)?);
     let id = api.remove_service(&request.key).await?.to_string();
     Ok(wire::RemoveServiceResponse { id, warnings })
@@ -269,6 +269,7 @@ fn view_to_wire(view: &ServiceView) -> wire::ServiceView {
         }),
         crashes: view.crashes,
         needs_managers: view.needs_managers.clone(),
+        awaits_masking: view.awaits_masking,
     }
 }
 

@@ -54,6 +54,8 @@ pub(crate) async fn deploy(
         kept_images: request.kept_images.into_iter().collect(),
         pulled_images: request.pulled_images.into_iter().collect(),
         node: request.node,
+        images_from: request.images_from,
+        lifetime: request.lifetime.map(std::time::Duration::from_nanos),
         survey: request.survey.unwrap_or_default().try_into().map_err(malformed)?,
         volume_nodes: volume_nodes.collect::<Result<_, Invalid>>()?,
         accepted_risks: accepted_risks.collect::<Result<_, _>>().map_err(malformed)?,
@@ -150,10 +152,11 @@ pub(crate) async fn roll_back_data(
     api: &ControlApi,
     request: wire::RollbackStackDataRequest,
 ) -> Result<wire::RollbackStackDataResponse, Error> {
-    let wire::RollbackStackDataRequest { name, dry_run, to, present, volumes, attempt } = request;
+    let wire::RollbackStackDataRequest { name, dry_run, to, present, volumes, attempt, source } =
+        request;
     let decoded = volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>();
     let volumes = decoded.map_err(malformed)?;
-    let request = ReturnData { stack: name, to, dry_run, attempt, present, volumes };
+    let request = ReturnData { stack: name, to, dry_run, attempt, present, volumes, source };
     Ok((&Box::pin(api.return_data(request)).await?).into())
 }
 

@@ -3,6 +3,8 @@
 use control_api::{ControlApi, Error, Stopping};
 use proto::control as wire;
 
+use crate::convert::texts;
+
 /// Starts the move of a volume to another node, or cancels it if the request says so.
 pub(crate) async fn start_or_cancel(
     api: &ControlApi,
@@ -23,7 +25,7 @@ pub(crate) async fn start_or_cancel(
         let stopping = if request.stop_anyway { Stopping::Anyway } else { Stopping::IfSafe };
         api.move_volume(volume, unless_empty(from), unless_empty(to), stopping).await?
     };
-    let mut warnings = crate::warnings(&api.risks_of_move(id));
+    let mut warnings = texts(&api.risks_of_move(id));
     warnings.extend(api.volume_move_warning(id));
     Ok(wire::MoveVolumeResponse { id, warnings, objections: vec![], plan: None })
 }

@@ -300,6 +300,7 @@ mod tests {
             job: None,
             crashes: 0,
             needs_managers: None,
+            awaits_masking: false,
         };
         let mut members = [member];
 

@@ -226,6 +226,7 @@ mod tests {
             job: None,
             crashes: 0,
             needs_managers: None,
+            awaits_masking: false,
         }
     }
 
@@ -325,6 +326,7 @@ mod tests {
                 job,
                 crashes: 0,
                 needs_managers: None,
+                awaits_masking: false,
             }
         };
         let error = RequestFailure::Status(500);

@@ -55,7 +55,7 @@ pub(crate) fn findings(
     let mut findings = vec![];
     for view in views.iter().filter(|view| !view.service.is_turned_off) {
         let service = &view.service;
-        if let Some(finding) = stopped(service) {
+        if let Some(finding) = stopped(service).or_else(|| closed(view)) {
             findings.push((Subject::of_service(service), finding));
             continue;
         }
@@ -115,6 +115,13 @@ fn stopped(service: &Service) -> Option<Finding> {
         "it starts when its tasks have ended; `swarmctl rollback --data {stack}` waits for that"
     );
     Some(Finding::error(Check::Volumes, problem, remedy))
+}
+
+fn closed(view: &ServiceView) -> Option<Finding> {
+    let stack = view.service.spec.labels.get(STACK_LABEL).filter(|_| view.awaits_masking)?;
+    let problem = format!("stack {stack} is closed, because it has a copy that is not masked yet");
+    let remedy = "wait for the job of x-swarm.after-copy; if it fails, correct it and deploy again";
+    Some(Finding::warning(Check::Volumes, problem, remedy))
 }
 
 /// Explains why too few tasks run. Without a task error this is only a warning, because tasks are

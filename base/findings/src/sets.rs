@@ -181,6 +181,7 @@ mod tests {
                 job: None,
                 crashes: 0,
                 needs_managers: None,
+                awaits_masking: false,
             });
         }
         let list = SwarmVolumes { volumes, ..SwarmVolumes::default() };

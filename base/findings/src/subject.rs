@@ -3,7 +3,8 @@
 use types::{Node, Service};
 
 /// The object that has a problem, by its name. A node and a service can have the same name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum Subject {
     Swarm,
     /// The daemon to which the client is connected.
@@ -49,11 +50,5 @@ impl Subject {
             | Self::Client(name)
             | Self::Registry(name) => name,
         }
-    }
-}
-
-impl std::fmt::Display for Subject {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.name())
     }
 }

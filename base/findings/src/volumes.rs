@@ -240,6 +240,7 @@ mod tests {
             job: None,
             crashes: 0,
             needs_managers: None,
+            awaits_masking: false,
         }];
         for (first, second, expected) in [
             ("used", "", ""),

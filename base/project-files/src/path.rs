@@ -1,9 +1,9 @@
 //! Paths in a volume, and names that need not be UTF-8.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Bound;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -40,8 +40,12 @@ impl From<RawText> for String {
 
 /// A path from the top of a volume, which it cannot leave. The default is the top itself. A
 /// directory sorts before the paths in it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// `Display` escapes control characters.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display,
+)]
 #[serde(try_from = "RawText", into = "RawText")]
+#[display("{}", String::from_utf8_lossy(&self.0).escape_debug())]
 pub struct FilePath(Vec<u8>);
 
 impl FilePath {
@@ -135,12 +139,5 @@ impl TryFrom<RawText> for FilePath {
 impl From<FilePath> for RawText {
     fn from(path: FilePath) -> Self {
         Self(path.0)
-    }
-}
-
-/// Control characters are escaped.
-impl fmt::Display for FilePath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", String::from_utf8_lossy(&self.0).escape_debug())
     }
 }

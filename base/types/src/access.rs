@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::deployer::Confinement;
@@ -112,8 +113,11 @@ pub struct Client {
 }
 
 /// Permissions of a remote client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum ClientRole {
     /// Read access, except to secrets and tokens.
     Reader,
@@ -121,16 +125,6 @@ pub enum ClientRole {
     Operator,
     /// Deploys and reads the stacks of its [`Confinement`].
     Deployer,
-}
-
-impl fmt::Display for ClientRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Reader => "reader",
-            Self::Operator => "operator",
-            Self::Deployer => "deployer",
-        })
-    }
 }
 
 #[cfg(test)]

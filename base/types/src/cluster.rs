@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use derive_more::Display;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -288,20 +289,13 @@ pub struct ExternalCa {
     pub ca_cert_pem: String,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum ExternalCaProtocol {
     /// JSON over HTTPS, as implemented by `CloudFlare`'s cfssl.
     #[default]
     Cfssl,
-}
-
-impl fmt::Display for ExternalCaProtocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Cfssl => "cfssl",
-        })
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -379,27 +373,19 @@ impl fmt::Debug for RootCaState {
 }
 
 /// A root rotation in progress.
-#[derive(Clone, Default, PartialEq, Eq)]
+/// `Debug` omits the key.
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
 pub struct RootRotation {
     /// PEM certificate of the new root CA.
     pub cert_pem: String,
     /// PEM key of the new root CA; empty if only an external CA has it.
+    #[debug(skip)]
     pub key_pem: String,
     /// PEM certificate for the new root CA's key, signed by the current root CA. Nodes that trust
     /// only the current one use it to verify certificates issued by the new one.
+    #[debug(skip)]
     pub cross_signed_pem: String,
     /// Whether the rotation completes without nodes that are down.
     pub skip_unreachable: bool,
     pub started_at: Timestamp,
-}
-
-impl fmt::Debug for RootRotation {
-    /// Omits the key.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootRotation")
-            .field("cert_pem", &self.cert_pem)
-            .field("skip_unreachable", &self.skip_unreachable)
-            .field("started_at", &self.started_at)
-            .finish_non_exhaustive()
-    }
 }

@@ -20,6 +20,8 @@ pub const PENDING_BUILD_LABEL: &str = "swarm-pending-build";
 pub const WORKERS_ONLY: &str = "node.role==worker";
 /// The grant that lets tasks and builds run on managers.
 pub const MANAGERS: &str = "managers";
+/// The grant that shows the addresses of visitors in the access log.
+pub const VISITORS: &str = "visitors";
 
 /// The registry in the names of built images, as in `localhost/shop/web`.
 pub const BUILT_DOMAIN: &str = "localhost";
@@ -32,20 +34,28 @@ const NETWORKS_DEFAULT: u64 = 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Confinement {
-    /// Names, or prefixes with a final `*`.
+    /// Names, or prefixes with a final `*`. Empty for a reader that is limited to some stacks.
     pub stacks: Vec<String>,
     /// As users write them, such as `exec` or `port=8080`.
     pub grants: Vec<String>,
 }
 
 impl Confinement {
+    /// Whether it may deploy a stack.
     #[must_use]
     pub fn has_stack(&self, name: &str) -> bool {
-        let matches = |stack: &String| match stack.strip_suffix('*') {
-            Some(prefix) => name.starts_with(prefix),
-            None => name == stack,
-        };
-        is_stack_name(name) && self.stacks.iter().any(matches)
+        self.stacks.iter().any(|pattern| covers(pattern, name))
+    }
+
+    /// Whether it may read a stack: one of its own, or one that a grant `read=STACK` names.
+    #[must_use]
+    pub fn may_read(&self, stack: &str) -> bool {
+        self.has_stack(stack) || self.read_stacks().any(|read| read == stack || covers(read, stack))
+    }
+
+    /// The names and patterns of the further stacks that it reads.
+    pub fn read_stacks(&self) -> impl Iterator<Item = &str> {
+        self.values("read")
     }
 
     /// Whether it has exactly this grant.
@@ -123,6 +133,11 @@ pub fn registry_host(image: &Reference) -> &str {
     }
 }
 
+fn covers(pattern: &str, name: &str) -> bool {
+    is_stack_name(name)
+        && pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix))
+}
+
 /// A name has no `_`, so that the prefix `shop_` of its objects is not that of another deployer.
 fn is_stack_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
@@ -150,6 +165,23 @@ mod tests {
                 .split(' ')
         {
             assert!(confinement("shop", grant).check().unwrap_err().contains(grant), "{grant}");
+        }
+    }
+
+    #[test]
+    fn stacks_that_a_key_reads_are_not_its_own() {
+        let developer = confinement("staging", "read=shop read=my_wiki read=pr-* visitors");
+        assert_eq!(developer.check(), Ok(()));
+        for name in ["shop", "my_wiki", "pr-1"] {
+            assert!(developer.may_read(name) && !developer.has_stack(name), "{name}");
+        }
+        assert!(developer.may_read("staging"));
+        for name in ["shop2", "shop_x", "Shop", "pr-1_x", ""] {
+            assert!(!developer.may_read(name), "{name}");
+        }
+        assert_eq!(confinement("", "read=shop visitors").check(), Ok(()));
+        for grants in ["visitors", "read=shop exec", "read=", "read=*", "read=Shop"] {
+            assert!(confinement("", grants).check().is_err(), "{grants}");
         }
     }
 

@@ -67,10 +67,14 @@ pub struct Deployment {
     pub data: Option<DataReturn>,
     /// Absent for a service, and for a stack whose client has not named its copies.
     pub saving: Option<Saving>,
+    /// The other stack from which it takes its `data`, or else its images.
+    pub source: Option<String>,
 }
 
 /// The state of a Git checkout.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// `Display` writes the short form of `git describe --always --dirty`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display("{hash:.7}{}", if *has_changes { "-dirty" } else { "" })]
 pub struct Commit {
     /// All hexadecimal digits of the hash.
     pub hash: String,
@@ -83,13 +87,6 @@ impl Commit {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         matches!(self.hash.len(), 40 | 64) && self.hash.bytes().all(|byte| byte.is_ascii_hexdigit())
-    }
-}
-
-/// The short form of `git describe --always --dirty`.
-impl std::fmt::Display for Commit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:.7}{}", self.hash, if self.has_changes { "-dirty" } else { "" })
     }
 }
 
@@ -239,4 +236,5 @@ pub struct DeploymentView {
     pub commit: Option<Commit>,
     /// Whether it is a rollback that has also returned data.
     pub returns_data: bool,
+    pub source: Option<String>,
 }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::ser::{SerializeStruct as _, Serializer};
 
-use crate::{Labels, NodeId, Timestamp};
+use crate::docker_names::SERVICE_ID_LABEL;
+use crate::{Labels, NodeId, Service, Timestamp};
 
 pub use author::Author;
 pub use filter::EventFilter;
@@ -98,6 +99,19 @@ impl Event {
     /// The value of an attribute; empty if it is missing, because [`Self::with`] omits empty ones.
     pub fn attribute(&self, name: &str) -> &str {
         self.attributes.get(name).map_or("", String::as_str)
+    }
+
+    /// Whether it is an event of this service, or of one of its tasks or containers. The report of
+    /// a gap concerns all services.
+    #[must_use]
+    pub fn concerns(&self, service: &Service) -> bool {
+        match self.kind {
+            _ if self.action == "missed" => true,
+            EventKind::Service => self.id == service.id.as_str(),
+            EventKind::Task => service.had_name(self.attribute("service"), self.time),
+            EventKind::Container => self.attribute(SERVICE_ID_LABEL) == service.id.as_str(),
+            _ => false,
+        }
     }
 
     /// The approximate number of bytes that the event takes in memory and in messages.

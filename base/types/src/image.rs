@@ -6,7 +6,6 @@ pub mod platform;
 pub mod tag;
 pub mod trust;
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::text::Value;
@@ -45,7 +44,8 @@ pub enum ImageNameError {
 /// A normalized reference, `registry/repository:tag@sha256:…`: `web` is `docker.io/library/web`.
 ///
 /// `Display` writes the short form (`web:latest`), [`Reference::canonical`] the complete one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{}", self.append_tag_and_digest(&self.familiar_name()))]
 pub struct Reference {
     domain: String,
     path: String,
@@ -215,12 +215,6 @@ impl Reference {
             text.push_str(digest);
         }
         text
-    }
-}
-
-impl fmt::Display for Reference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.append_tag_and_digest(&self.familiar_name()))
     }
 }
 

@@ -12,6 +12,7 @@ mod target;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use derive_more::Display;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -131,8 +132,9 @@ impl NetworkSpec {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum NetworkDriver {
     /// One network across all nodes, tunneled with VXLAN.
     #[default]
@@ -158,19 +160,6 @@ impl NetworkDriver {
     #[must_use]
     pub fn is_global(self) -> bool {
         self == Self::Overlay
-    }
-}
-
-impl std::fmt::Display for NetworkDriver {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Overlay => "overlay",
-            Self::Bridge => "bridge",
-            Self::Macvlan => "macvlan",
-            Self::Ipvlan => "ipvlan",
-            Self::Host => "host",
-            Self::None => "none",
-        })
     }
 }
 

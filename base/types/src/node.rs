@@ -11,6 +11,7 @@ pub mod usage;
 
 use std::net::{IpAddr, SocketAddr};
 
+use derive_more::Display;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -167,20 +168,10 @@ pub struct NodeCertificate {
 }
 
 /// SHA-256 digest of a certificate's public key.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, Display)]
+#[debug("KeyDigest({self})")]
+#[display("{}", hex::encode(self.0))]
 pub struct KeyDigest(pub [u8; 32]);
-
-impl std::fmt::Debug for KeyDigest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "KeyDigest({self})")
-    }
-}
-
-impl std::fmt::Display for KeyDigest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&hex::encode(self.0))
-    }
-}
 
 /// Settings of a node that the user requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,8 +208,9 @@ impl std::fmt::Display for NodeRole {
 }
 
 /// Whether a node accepts new tasks (`Active`), only keeps its tasks, or gives them up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum Availability {
     #[default]
     Active,
@@ -226,16 +218,6 @@ pub enum Availability {
     Pause,
     /// Runs no tasks: existing ones are rescheduled.
     Drain,
-}
-
-impl std::fmt::Display for Availability {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Active => "active",
-            Self::Pause => "pause",
-            Self::Drain => "drain",
-        })
-    }
 }
 
 /// Properties that an agent reports about its node.
@@ -498,8 +480,9 @@ impl NodeStatus {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum NodeState {
     /// The node has not connected since the last leader election, or is unreachable.
     #[default]
@@ -510,17 +493,6 @@ pub enum NodeState {
     Ready,
     /// The daemon does not respond, but the machine answers: its tasks keep running.
     Disconnected,
-}
-
-impl std::fmt::Display for NodeState {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Unknown => "unknown",
-            Self::Down => "down",
-            Self::Ready => "ready",
-            Self::Disconnected => "disconnected",
-        })
-    }
 }
 
 /// Raft membership of a manager. Whether it leads or is reachable is not stored.

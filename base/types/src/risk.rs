@@ -6,8 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "PascalCase")]
+#[display("{problem}: {remedy}")]
 pub struct Risk {
     pub kind: RiskKind,
     /// The name of the service.
@@ -59,13 +60,17 @@ pub enum RiskKind {
     OtherProject,
     /// A release can change data of which it has no copy.
     Unsaved,
+    /// A stack gets the data of another one, without a trusted job that masks it.
+    Unmasked,
+    /// A stack gets the images of another commit than its files have.
+    OtherCommit,
     /// A kind that only a newer manager knows.
     Other,
 }
 
 impl RiskKind {
     /// Each kind with its name in `--accept`.
-    pub const NAMES: [(Self, &str); 16] = [
+    pub const NAMES: [(Self, &str); 18] = [
         (Self::SecondWriter, "second-writer"),
         (Self::LeftData, "left-data"),
         (Self::UnkeptData, "unkept-data"),
@@ -81,6 +86,8 @@ impl RiskKind {
         (Self::OtherVersion, "other-version"),
         (Self::OtherProject, "other-project"),
         (Self::Unsaved, "unsaved"),
+        (Self::Unmasked, "unmasked"),
+        (Self::OtherCommit, "other-commit"),
         (Self::Other, "other"),
     ];
 }
@@ -160,12 +167,6 @@ impl Risk {
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.service, &self.subject) == (other.kind, &other.service, &other.subject)
-    }
-}
-
-impl std::fmt::Display for Risk {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.problem, self.remedy)
     }
 }
 

@@ -70,7 +70,8 @@ pub enum TaskProtocol {
 }
 
 /// The source of a route's certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Tls {
     /// The ACME authority of the cluster.
     Auto,
@@ -78,6 +79,7 @@ pub enum Tls {
     Dns,
     Off,
     /// The newest version of the secret with this name. Like all options, the name is lowercased.
+    #[display("secret:{_0}")]
     Secret(String),
 }
 
@@ -303,17 +305,6 @@ impl fmt::Display for Route {
             f.write_str(",maintenance=false")?;
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Auto => f.write_str("auto"),
-            Self::Dns => f.write_str("dns"),
-            Self::Off => f.write_str("off"),
-            Self::Secret(name) => write!(f, "secret:{name}"),
-        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod bytes;
 
+use derive_more::{Display, From};
 use serde::{Deserialize, Serialize};
 
 use self::bytes::SecretBytes;
@@ -16,10 +17,32 @@ pub const SECRET_BYTES_MAX: usize = 500 * 1024 - 1;
 /// Maximum size of a config in bytes. Swarm requires less than 1000 KiB.
 pub const CONFIG_BYTES_MAX: usize = 1000 * 1024 - 1;
 
+/// Maximum length of a name, as in Docker.
+const NAME_LEN_MAX: usize = 64;
+
+/// Validates the name of a secret or config: at most 64 letters, digits, `-`, `_` and `.`, with a
+/// letter or digit at both ends.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_alphanumeric = |symbol: char| symbol.is_ascii_alphanumeric();
+    if name.len() <= NAME_LEN_MAX
+        && name.chars().all(|symbol| is_alphanumeric(symbol) || "-_.".contains(symbol))
+        && name.starts_with(is_alphanumeric)
+        && name.ends_with(is_alphanumeric)
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "{name:?} is not a valid name: only {NAME_LEN_MAX} [a-zA-Z0-9-_.] characters are allowed, \
+         with a letter or digit at both ends"
+    ))
+}
+
 /// ID of a secret or config.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display, From)]
 pub enum ContentId {
+    #[display("secret {_0}")]
     Secret(SecretId),
+    #[display("config {_0}")]
     Config(ConfigId),
 }
 
@@ -30,27 +53,6 @@ impl ContentId {
         match self {
             Self::Secret(_) => "secret",
             Self::Config(_) => "config",
-        }
-    }
-}
-
-impl From<SecretId> for ContentId {
-    fn from(id: SecretId) -> Self {
-        Self::Secret(id)
-    }
-}
-
-impl From<ConfigId> for ContentId {
-    fn from(id: ConfigId) -> Self {
-        Self::Config(id)
-    }
-}
-
-impl std::fmt::Display for ContentId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Secret(id) => write!(f, "secret {id}"),
-            Self::Config(id) => write!(f, "config {id}"),
         }
     }
 }

@@ -89,6 +89,13 @@ pub struct Service {
 }
 
 impl Service {
+    /// Whether a name in a record of this time means this service, and not a removed namesake,
+    /// which can have belonged to another stack.
+    #[must_use]
+    pub fn had_name(&self, name: &str, time: Timestamp) -> bool {
+        self.spec.name == name && time >= self.meta.created_at
+    }
+
     /// A new service without addresses.
     #[must_use]
     pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {

@@ -16,7 +16,7 @@ use crate::deployment::Deployment;
 use crate::secret::ContentSpec;
 use crate::{
     Config, Meta, Network, NetworkId, NetworkSpec, NodeId, Secret, SecretBytes, ServiceId,
-    ServiceSpec, StackId,
+    ServiceSpec, StackId, Timestamp,
 };
 
 /// Label that contains the name of the stack, on each of its objects, as in Docker.
@@ -27,7 +27,8 @@ pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The meaning that the files of a stack have. Code asks for one of its properties, and not which
 /// rules these are, unless it selects, converts or reads the files.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum Rules {
     /// That of `docker stack deploy`.
     #[default]
@@ -100,15 +101,6 @@ properties! {
     suggests_routes: bool = false, true;
 }
 
-impl std::fmt::Display for Rules {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Docker => "docker",
-            Self::Compose => "compose",
-        })
-    }
-}
-
 /// The settings that a task can only have under [`Rules::Compose`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -171,6 +163,19 @@ pub struct Stack {
     pub builds: Vec<builds::BuildRecord>,
     pub notes: FileNotes,
     pub home: home::Home,
+    pub environment: Environment,
+}
+
+/// The state that only staging stacks and previews have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Environment {
+    /// The stack whose data it has got in a copy, until its job has masked that data.
+    pub unmasked: Option<String>,
+    /// The digest of the settings that this job and its dependencies had at the last copy.
+    pub masking_digest: Option<String>,
+    /// The time for which it stays after each deployment.
+    pub lifetime: Option<Duration>,
+    pub expires_at: Option<Timestamp>,
 }
 
 /// The notes of the last deployment's client about its files, for the next deployment. Each number

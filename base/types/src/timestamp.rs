@@ -9,7 +9,8 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub const CLOCK_TOLERANCE: Duration = Duration::from_mins(1);
 
 /// Nanoseconds since the Unix epoch, UTC. Zero means that the time is not set.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
@@ -79,12 +80,6 @@ impl fmt::Display for Timestamp {
             .format(&time::format_description::well_known::Rfc3339)
             .expect("a UTC date formats as RFC 3339");
         f.pad(&text)
-    }
-}
-
-impl fmt::Debug for Timestamp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -5,6 +5,7 @@ pub mod consent;
 pub mod context;
 pub mod daemon_address;
 pub mod level;
+mod lists;
 pub mod session;
 pub mod ssh;
 pub mod stale;

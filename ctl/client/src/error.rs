@@ -2,8 +2,9 @@
 
 pub mod texts;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use itertools::Itertools as _;
 use proto::Reason;
 use template::TemplateError;
 use transport::tls::{CertificateRejection, refusal};
@@ -45,7 +46,7 @@ pub enum Error {
     #[error("{0}")]
     Advice(String),
     /// Several errors, printed one per line. Without any, the command fails without a message.
-    #[error("{}", lines(.0))]
+    #[error("{}", .0.iter().join("\n"))]
     Several(Vec<Error>),
     /// A program in a container has exited with a code other than 0. `reason` says why it could not
     /// be executed. It is empty if the program ran, because the program reports its own errors.
@@ -63,6 +64,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Converts an error of the file at `path`, for `map_err`.
+    pub fn at(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |source| Self::File { path: path.to_owned(), source }
+    }
+
     /// 0 if the output pipe was closed, 1 for daemon and cluster errors, 2 for usage errors, 130 if
     /// interrupted, and the exit code of a program in a container.
     pub fn exit_code(&self) -> u8 {
@@ -96,6 +102,9 @@ impl Error {
                 if let Some(refusal) = texts::refusal_without_rpc(status) {
                     *status = tonic::Status::new(status.code(), format!("{refusal}`{command}`"));
                 }
+            }
+            Self::Failed(text) => {
+                *text = text.replace(texts::UNNAMED_REFUSAL, &format!("may not call `{command}`"));
             }
             _ => {}
         }
@@ -207,7 +216,8 @@ fn message(status: &tonic::Status) -> String {
     // Only a status that the transport has created on this side has a source.
     let is_transport_error = std::error::Error::source(status).is_some()
         && matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown);
-    let text = status.message();
+    let unnamed = texts::refusal_without_rpc(status).map(|start| format!("{start}this command"));
+    let text = unnamed.as_deref().unwrap_or(status.message());
     if text.is_empty() {
         format!("the daemon returned {:?} without a message", status.code())
     } else if texts::is_lost_connection(status) {
@@ -223,10 +233,6 @@ fn message(status: &tonic::Status) -> String {
     } else {
         text.to_owned()
     }
-}
-
-fn lines(errors: &[Error]) -> String {
-    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -258,7 +264,9 @@ mod tests {
     #[test]
     fn reader_learns_the_role_that_it_needs() {
         let denied = tonic::Status::permission_denied("a remote reader may not call /a.B/C");
-        assert!(message(&denied).contains("/a.B/C: use a client with the role operator"));
+        assert!(
+            message(&denied).contains("call this command: use a client with the role operator")
+        );
         let local = tonic::Status::permission_denied("a remote operator may not call /a.B/C");
         assert!(message(&local).contains("SSH context"));
     }
@@ -276,6 +284,9 @@ mod tests {
             let mut error = Error::Several(vec![tonic::Status::permission_denied(text).into()]);
             error.name_refused_command("swarmctl node ls");
             assert!(error.to_string().contains(expected), "{error}");
+            let mut of_node = Error::from(tonic::Status::permission_denied(text)).about("n1");
+            of_node.name_refused_command("swarmctl node ls");
+            assert!(of_node.to_string().contains(expected), "{of_node}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Lets the nodes of a swarm check themselves and the connections between them.
 
 use findings::NamedFinding;
-use proto::control::{ListNodesRequest, VerifyNetworksRequest};
+use proto::control::VerifyNetworksRequest;
 use proto::convert::NodeView;
 use types::NodeId;
 use types::network_check::NodeCheck;
@@ -18,9 +18,7 @@ pub async fn of_nodes(connection: &Connection, ids: &[NodeId]) -> Result<Vec<Nam
 /// Lets all nodes check themselves. Returns their results, and the nodes from the store.
 pub async fn run_checks(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<NodeView>), Error> {
     let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
-    let control = connection.control();
-    let response = control.verify_networks(request).await?;
+    let response = connection.control().verify_networks(request).await?;
     let checks = response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<_, _>>()?;
-    let views = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
-    Ok((checks, views))
+    Ok((checks, connection.list_nodes().await?))
 }

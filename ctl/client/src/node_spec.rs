@@ -42,12 +42,7 @@ pub async fn change_stopping(
         if stops_anyway {
             spec.labels.insert(STOP_ANYWAY.to_owned(), String::new());
         }
-        let request = UpdateNodeRequest {
-            id: node.id.to_string(),
-            version: node.meta.version.index,
-            spec: Some((&spec).into()),
-        };
-        connection.control().update_node(request).await?;
+        write(connection, &node, &spec).await?;
         Ok(UpdateOutcome::Updated)
     })
     .await
@@ -58,12 +53,7 @@ pub async fn cancel_drain(connection: &Connection, key: &str) -> Result<(), Erro
     retry_if_stale(async || {
         let node = read(connection, key).await?;
         if node.is_about_to_drain() {
-            let request = UpdateNodeRequest {
-                id: node.id.to_string(),
-                version: node.meta.version.index,
-                spec: Some((&node.spec).into()),
-            };
-            connection.control().update_node(request).await?;
+            write(connection, &node, &node.spec).await?;
         }
         Ok(())
     })
@@ -96,6 +86,13 @@ pub async fn plan_moving(
 pub async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
     let request = GetNodeRequest { key: key.to_owned() };
     Ok(connection.control().get_node(request).await?.into_view()?.node)
+}
+
+async fn write(connection: &Connection, node: &Node, spec: &NodeSpec) -> Result<(), Error> {
+    let version = node.meta.version.index;
+    let request = UpdateNodeRequest { id: node.id.to_string(), version, spec: Some(spec.into()) };
+    connection.control().update_node(request).await?;
+    Ok(())
 }
 
 /// Prints the plan of [`set_role`] for each node.

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use proto::control::{
-    GetServiceRequest, ListNodesRequest, ListTasksRequest, ServiceLogsRequest, ServiceLogsResponse,
-};
+use itertools::Itertools as _;
+use proto::control::{GetServiceRequest, ServiceLogsRequest, ServiceLogsResponse};
 use proto::logs::{LogLine, LogOptions, LogStream};
 use proto::rpc::Streaming;
 use types::Timestamp;
@@ -206,12 +205,8 @@ impl Logs {
 }
 
 fn details_text(details: &types::Labels) -> String {
-    let pairs = details.iter().map(|(name, value)| format!("{name}={value}"));
-    let mut text = pairs.collect::<Vec<_>>().join(",");
-    if !text.is_empty() {
-        text.push(' ');
-    }
-    text
+    let text = details.iter().map(|(name, value)| format!("{name}={value}")).join(",");
+    if text.is_empty() { text } else { text + " " }
 }
 
 /// A time in RFC 3339 with always nine decimals, which aligns the lines.
@@ -245,7 +240,7 @@ impl Names {
     async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
         let control = connection.control();
         if !self.nodes.contains_key(&line.node_id) {
-            for view in control.list_nodes(ListNodesRequest::default()).await?.into_views()? {
+            for view in connection.list_nodes().await? {
                 self.nodes.insert(view.node.id.to_string(), view.node.hostname());
             }
             // A removed node is shown by its ID. The entry also prevents further lookups.
@@ -268,9 +263,7 @@ impl Names {
                 // Only a terminal names the candidates of a canary, as in `service ps`.
                 let view = response.into_view().ok().filter(|_| output::terminal_width().is_some());
                 let service = view.map(|view| view.service);
-                let services = vec![line.service_id.clone()];
-                let request = ListTasksRequest { services, ..ListTasksRequest::default() };
-                for task in control.list_tasks(request).await?.into_tasks()? {
+                for task in connection.list_tasks(vec![line.service_id.clone()]).await? {
                     self.tasks
                         .insert(task.id.to_string(), report::tasks::name(service.as_ref(), &task));
                 }

@@ -31,9 +31,7 @@ impl<M> Upload<M> {
         let input: Box<dyn AsyncRead + Unpin> = if path == Path::new("-") {
             Box::new(tokio::io::stdin())
         } else {
-            let file = tokio::fs::File::open(path)
-                .await
-                .map_err(|source| Error::File { path: path.to_owned(), source })?;
+            let file = tokio::fs::File::open(path).await.map_err(Error::at(path))?;
             Box::new(file)
         };
         let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
@@ -81,7 +79,7 @@ impl<M> Reader<M> {
         loop {
             let mut chunk = BytesMut::with_capacity(CHUNK_BYTES_MAX);
             let read = self.input.read_buf(&mut chunk).await;
-            let len = read.map_err(|source| Error::File { path: self.path.clone(), source })?;
+            let len = read.map_err(Error::at(&self.path))?;
             if len == 0 || self.sender.send(make_message(Some(chunk.freeze()))).await.is_err() {
                 return Ok(());
             }

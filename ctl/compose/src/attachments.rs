@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use types::Labels;
+use types::container_spec::{Mount, MountKind};
 use types::secret::{FileTarget, ReferenceTarget};
 
 use crate::fields::{Fields, Item, parse_ip};
@@ -97,6 +98,12 @@ impl ContentUse {
         Path::new(directory).join(&self.file.name).display().to_string()
     }
 
+    /// The mount that replaces the file by the path `source`.
+    pub(crate) fn mount(&self, source: String, directory: &str) -> Mount {
+        let target = self.path(directory).into();
+        Mount { kind: MountKind::Bind, source, target, read_only: true, ..Mount::default() }
+    }
+
     pub(crate) fn target(&self) -> ReferenceTarget {
         match &self.variable {
             Some(name) => ReferenceTarget::Env(name.clone()),
@@ -121,17 +128,14 @@ fn read_content_use(item: &Item) -> Option<ContentUse> {
     }
     let mut fields = item.fields()?;
     let source = fields.required("source")?.text()?.to_owned();
-    let default = default_file(fields.optional_text("target").unwrap_or_else(|| source.clone()));
+    let mut file = default_file(fields.optional_text("target").unwrap_or_else(|| source.clone()));
     let [uid, gid] = ["uid", "gid"].map(|key| fields.number::<u32>(key));
     let mode = fields.get("mode").as_ref().and_then(file_mode);
     let variable = read_variable(&mut fields);
     fields.report_unknown_keys();
-    let file = FileTarget {
-        name: default.name,
-        uid: uid.map_or(default.uid, |uid| uid.to_string()),
-        gid: gid.map_or(default.gid, |gid| gid.to_string()),
-        mode: mode.unwrap_or(default.mode),
-    };
+    file.uid = uid.map_or(file.uid, |uid| uid.to_string());
+    file.gid = gid.map_or(file.gid, |gid| gid.to_string());
+    file.mode = mode.unwrap_or(file.mode);
     let has_owner_or_mode = uid.is_some() || gid.is_some() || mode.is_some();
     Some(ContentUse { source, file, has_owner_or_mode, variable })
 }

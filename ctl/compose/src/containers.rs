@@ -238,7 +238,6 @@ impl Project {
         ];
         for (usages, objects, directory) in sections {
             for usage in usages {
-                let path = usage.path(directory);
                 // Loading the project has already rejected undefined and external objects.
                 let object = objects.iter().find(|object| object.key == usage.source);
                 let Some(Object { spec: Some(content), .. }) = object else { continue };
@@ -247,14 +246,9 @@ impl Project {
                 if let Some(source) = &content.path
                     && (!usage.has_owner_or_mode || content.data.is_none())
                 {
-                    mounts.push(Mount {
-                        kind: MountKind::Bind,
-                        source: source.clone(),
-                        target: path.into(),
-                        read_only: true,
-                        ..Mount::default()
-                    });
+                    mounts.push(usage.mount(source.clone(), directory));
                 } else if let Some(data) = content.data.clone() {
+                    let path = usage.path(directory);
                     files.push(ContainerFile { path, target: usage.file.clone(), data });
                 }
             }

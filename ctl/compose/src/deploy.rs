@@ -181,25 +181,17 @@ fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> 
         window: fields.duration("window").unwrap_or_default(),
     };
     fields.report_unknown_keys();
-    let mut local = local_policy(&policy);
-    if condition == Some("unless-stopped") {
-        local.condition = local::RestartCondition::UnlessStopped;
-    }
-    Some((policy, local))
-}
-
-fn local_policy(policy: &RestartPolicy) -> local::RestartPolicy {
-    local::RestartPolicy {
-        condition: match policy.condition {
-            RestartCondition::None => local::RestartCondition::No,
-            RestartCondition::OnFailure => local::RestartCondition::OnFailure,
-            RestartCondition::Any => local::RestartCondition::Always,
-        },
-        max_retries: match policy.condition {
-            RestartCondition::OnFailure => u32::try_from(policy.max_attempts).unwrap_or(u32::MAX),
-            RestartCondition::None | RestartCondition::Any => 0,
-        },
-    }
+    let local_condition = match policy.condition {
+        _ if condition == Some("unless-stopped") => local::RestartCondition::UnlessStopped,
+        RestartCondition::None => local::RestartCondition::No,
+        RestartCondition::OnFailure => local::RestartCondition::OnFailure,
+        RestartCondition::Any => local::RestartCondition::Always,
+    };
+    let max_retries = match policy.condition {
+        RestartCondition::OnFailure => u32::try_from(policy.max_attempts).unwrap_or(u32::MAX),
+        RestartCondition::None | RestartCondition::Any => 0,
+    };
+    Some((policy, local::RestartPolicy { condition: local_condition, max_retries }))
 }
 
 fn service_policy(policy: &local::RestartPolicy) -> RestartPolicy {

@@ -1,7 +1,6 @@
 //! Warns where Docker's rules give a stack another meaning than its files have in Docker Compose.
 
-use std::collections::BTreeMap;
-
+use itertools::Itertools as _;
 use types::network::NetworkDriver;
 
 use crate::context::Context;
@@ -30,10 +29,8 @@ pub(crate) fn warn_of_project(context: &Context, project: &Project) {
 }
 
 fn warn_of_bridges(context: &Context, project: &Project) {
-    let mut users: BTreeMap<&str, usize> = BTreeMap::new();
-    for attachment in project.services.iter().flat_map(|service| &service.networks) {
-        *users.entry(&attachment.network).or_default() += 1;
-    }
+    let attachments = project.services.iter().flat_map(|service| &service.networks);
+    let users = attachments.counts_by(|attachment| attachment.network.as_str());
     for network in &project.networks {
         let driver = network.spec.as_ref().and_then(|defined| defined.driver);
         let is_shared = users.get(network.key.as_str()).is_some_and(|count| *count > 1);

@@ -369,7 +369,7 @@ impl<'a> Fields<'a> {
 /// Whether the value of [`STACK_KEY`] has a setting, or a misspelled one. Files are free to use an extension
 /// key for something else, such as an anchor.
 pub(crate) fn has_stack_settings(value: &Node) -> bool {
-    let is_setting = |key: &String| closest_key(&["route", "backup"], key).is_some();
+    let is_setting = |key: &String| closest_key(&["route", "backup", "after-copy"], key).is_some();
     value.map().is_some_and(|map| map.iter().any(|(key, _)| is_setting(key)))
 }
 

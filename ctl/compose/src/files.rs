@@ -15,7 +15,7 @@ use crate::interpolate::interpolate;
 use crate::merge::merge;
 use crate::problem::{NO_KEY_PATH, Origin, Position};
 use crate::source::Input;
-use crate::{content_files, user_path};
+use crate::{content_files, staging, user_path};
 
 /// Names of the file that describes the project of a directory, the preferred one first.
 const MAIN_NAMES: [&str; 4] =
@@ -49,8 +49,10 @@ pub(crate) struct Documents {
 pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     let input = context.input;
     let env_files = given_env_files(context);
-    context.add_env_files(&env_files);
     let search_start = project_directory(input).unwrap_or_else(|| input.directory.clone());
+    let (added_file, added_variables) = staging::find_files(context, &search_start)?;
+    // Variables that are set already stay, so those of the environment come first.
+    context.add_env_files(&[&env_files[..], added_variables.as_slice()].concat());
     let dotenv_selects_files = env_files.is_empty()
         && input.files.is_empty()
         && dotenv_sets_compose_file(context, &search_start);
@@ -67,7 +69,7 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
         STDIN => PathBuf::from(STDIN),
         name => input.directory.join(name),
     };
-    let paths = if names.is_empty() {
+    let mut paths: Vec<_> = if names.is_empty() {
         search(context, &search_start)?
     } else {
         names.iter().map(path).collect()
@@ -82,6 +84,7 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     if env_files.is_empty() && !has_read_dotenv {
         context.add_env_files(context.dotenv_in(directory).as_slice());
     }
+    paths.extend(added_file);
     Some(paths)
 }
 
@@ -236,7 +239,8 @@ impl Documents {
             include(context, variables, &mut document, trail)?;
             extends.apply(&mut document, merged.as_ref())?;
             let empty = Node::new(&document.position, Value::Map(Map::new()));
-            let base = merged.unwrap_or(empty);
+            let mut base = merged.unwrap_or(empty);
+            staging::remove_replaced_routes(context, &mut base, &document);
             let mut key_path = vec![];
             merged = Some(merge(base, document, &mut key_path, context.input.target.rules()));
         }

@@ -51,6 +51,7 @@ mod sidecars;
 mod source;
 mod stack;
 mod stack_settings;
+mod staging;
 mod unset;
 mod unsupported;
 mod used_files;

@@ -36,8 +36,7 @@ pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
     let mut context = Context::new(input, source);
     let paths = files::locate(&mut context)?;
     let documents = files::parse_selected(&context, &paths)?;
-    let name = explicit_name(&context, &documents);
-    Some(name.unwrap_or_else(|| project_of_directory(&documents.directory)))
+    Some(full_name(&context, &documents))
 }
 
 /// Whether nothing but its directory gives the project a name.
@@ -53,12 +52,21 @@ fn explicit_name(context: &Context, documents: &files::Documents) -> Option<Stri
     given_name.or_else(|| documents.name(context))
 }
 
+/// The name of the project, which ends with that of its environment unless the command has named it.
+fn full_name(context: &Context, documents: &files::Documents) -> String {
+    let explicit = explicit_name(context, documents);
+    let name = explicit.unwrap_or_else(|| project_of_directory(&documents.directory));
+    match context.input.environment.as_ref().filter(|_| context.input.name.is_none()) {
+        Some(own) if !name.ends_with(&format!("-{own}")) => format!("{name}-{own}"),
+        Some(_) | None => name,
+    }
+}
+
 fn read(context: &mut Context) -> Option<Project> {
     let paths = files::locate(context)?;
     let documents = files::parse_selected(context, &paths)?;
     let directory = documents.directory.clone();
-    let name =
-        explicit_name(context, &documents).unwrap_or_else(|| project_of_directory(&directory));
+    let name = full_name(context, &documents);
     if !is_valid_name(&name) {
         let message = "use letters, digits, \"-\" and \"_\", with a letter or digit at the start";
         context.file_error(&format!("project name {name:?}"), message);

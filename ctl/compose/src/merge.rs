@@ -126,10 +126,9 @@ fn rule(path: &[&str], rules: Rules) -> Rule {
 
 /// Whether a later file changes the log driver, so that the earlier options must be dropped.
 fn is_other_driver(path: &[&str], earlier: &Map, later: &Map) -> bool {
-    let driver = |map: &Map| map.get("driver").and_then(Node::text).map(str::to_owned);
-    let drivers = (driver(earlier), driver(later));
+    let drivers = [earlier, later].map(|map| map.get("driver").and_then(Node::text));
     matches!(path, ["services", _, "logging"])
-        && matches!(drivers, (Some(earlier), Some(later)) if earlier != later)
+        && matches!(drivers, [Some(earlier), Some(later)] if earlier != later)
 }
 
 fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, rules: Rules) -> Map {
@@ -197,19 +196,17 @@ fn content_key(item: &Node, rules: Rules) -> Option<String> {
 }
 
 /// Converts a list of texts to a map; `entry` splits each text. Other values are unchanged.
-fn list_to_map(node: Node, entry: fn(&str) -> (String, Value)) -> Node {
-    let Node { position, tag, value, is_plain } = node;
-    let value = match value {
-        Value::List(items) if items.iter().all(|item| item.text().is_some()) => {
-            let entries = items.iter().map(|item| {
-                let (key, value) = entry(item.text().unwrap_or_default());
-                (key, Node::new(&item.position, value))
-            });
-            Value::Map(entries.collect())
-        }
-        other => other,
-    };
-    Node { position, tag, value, is_plain }
+fn list_to_map(mut node: Node, entry: fn(&str) -> (String, Value)) -> Node {
+    if let Value::List(items) = &node.value
+        && items.iter().all(|item| item.text().is_some())
+    {
+        let entries = items.iter().map(|item| {
+            let (key, value) = entry(item.text().unwrap_or_default());
+            (key, Node::new(&item.position, value))
+        });
+        node.value = Value::Map(entries.collect());
+    }
+    node
 }
 
 fn pair_entry(text: &str) -> (String, Value) {
@@ -254,20 +251,16 @@ fn host_list(node: Node) -> Node {
 
 /// Removes the values with the tag `!reset`, and the tags of all others.
 fn without_tags(mut node: Node) -> Node {
-    node.tag = Tag::Merge;
+    remove_tags(&mut node);
+    node
+}
+
+/// Returns false for a value with the tag `!reset`.
+fn remove_tags(node: &mut Node) -> bool {
     match &mut node.value {
-        Value::Map(map) => {
-            map.retain(|_, value| value.tag != Tag::Reset);
-            for value in map.values_mut() {
-                let placeholder = Node::new(&value.position, Value::Null);
-                *value = without_tags(std::mem::replace(value, placeholder));
-            }
-        }
-        Value::List(items) => {
-            let kept = std::mem::take(items).into_iter().filter(|item| item.tag != Tag::Reset);
-            *items = kept.map(without_tags).collect();
-        }
+        Value::Map(map) => map.retain(|_, value| remove_tags(value)),
+        Value::List(items) => items.retain_mut(remove_tags),
         Value::Null | Value::Text(_) => {}
     }
-    node
+    std::mem::replace(&mut node.tag, Tag::Merge) != Tag::Reset
 }

@@ -6,7 +6,6 @@ use types::stack::volumes::hash;
 
 const DNS_LABEL_BYTES_MAX: usize = 63;
 const DOMAIN_BYTES_MAX: usize = 253;
-const CONTENT_NAME_BYTES_MAX: usize = 64;
 
 /// Whether a service can have this name on a network.
 pub(crate) fn is_alias(name: &str) -> bool {
@@ -20,20 +19,15 @@ pub(crate) fn dns_label(name: String) -> String {
 
 /// The name itself if a secret or a config can have it, or else a derived name.
 pub(crate) fn content_name(name: String) -> String {
-    let is_valid = name.len() <= CONTENT_NAME_BYTES_MAX && is_word(&name, "-_.");
-    if is_valid { name } else { derive(&name) }
+    if types::secret::check_name(&name).is_ok() { name } else { derive(&name) }
 }
 
 fn is_dns_label(label: &str) -> bool {
-    label.len() <= DNS_LABEL_BYTES_MAX && is_word(label, "-_")
-}
-
-/// Whether a text consists of letters and digits, with `punctuation` only between them.
-fn is_word(text: &str, punctuation: &str) -> bool {
     let is_alphanumeric = |symbol: char| symbol.is_ascii_alphanumeric();
-    text.chars().all(|symbol| is_alphanumeric(symbol) || punctuation.contains(symbol))
-        && text.starts_with(is_alphanumeric)
-        && text.ends_with(is_alphanumeric)
+    label.len() <= DNS_LABEL_BYTES_MAX
+        && label.chars().all(|symbol| is_alphanumeric(symbol) || "-_".contains(symbol))
+        && label.starts_with(is_alphanumeric)
+        && label.ends_with(is_alphanumeric)
 }
 
 /// The readable start of a name, and a hash that tells `db.main` from `db-main`.

@@ -99,10 +99,8 @@ fn sort_for_start(services: &[Service]) -> StartOrder<'_> {
     let mut levels = vec![];
     let mut ready: BTreeSet<usize> =
         (0..services.len()).filter(|index| waiting[*index].is_empty()).collect();
-    let mut started: BTreeSet<usize> = BTreeSet::new();
     while !ready.is_empty() {
         let level: Vec<&Service> = ready.iter().map(|index| &services[*index]).collect();
-        started.extend(&ready);
         ready.clear();
         for service in &level {
             for index in dependents.get(service.name.as_str()).into_iter().flatten() {
@@ -114,8 +112,8 @@ fn sort_for_start(services: &[Service]) -> StartOrder<'_> {
         }
         levels.push(level);
     }
-    let rest = services.iter().enumerate().filter(|(index, _)| !started.contains(index));
-    let blocked = rest.map(|(_, service)| (service.name.as_str(), service)).collect();
+    let rest = services.iter().zip(&waiting).filter(|(_, awaited)| !awaited.is_empty());
+    let blocked = rest.map(|(service, _)| (service.name.as_str(), service)).collect();
     StartOrder { levels, blocked }
 }
 
@@ -161,14 +159,11 @@ pub(crate) fn check_and_prune_dependencies(context: &Context, project: &mut Proj
         origin::locate(&project.tree, &["services", &service.name, "depends_on", name], Some(name))
     };
     let reject = |service: &Service, name: &str, message: String| {
-        let origin = locate(service, name);
-        context.problems.error(&origin.position, &origin.path, message);
+        context.error_at(&locate(service, name), message);
     };
     let reject_or_warn = |service: &Service, name: &str, message: String| {
         if only_warns {
-            let origin = locate(service, name);
-            let message = format!("it has no effect: {message}");
-            context.problems.warning(&origin.position, &origin.path, message);
+            context.warning_at(&locate(service, name), format!("it has no effect: {message}"));
         } else {
             reject(service, name, message);
         }

@@ -178,13 +178,7 @@ fn mount_content_files(project: &mut Project) {
                 let object = objects.iter().find(|object| object.key == usage.source);
                 let source = object.and_then(|object| object.spec.as_ref()?.mount_source.clone());
                 let Some(source) = source.filter(|_| usage.variable.is_none()) else { return true };
-                mounts.push(Mount {
-                    kind: MountKind::Bind,
-                    source,
-                    target: usage.path(directory).into(),
-                    read_only: true,
-                    ..Mount::default()
-                });
+                mounts.push(usage.mount(source, directory));
                 false
             });
         }

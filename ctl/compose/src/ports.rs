@@ -88,10 +88,8 @@ pub(crate) fn split_range(node: Node, rules: Rules) -> Vec<Node> {
         };
         format!("{address}{published}:{}/{}", port.target_port, port.protocol)
     };
-    ports
-        .into_iter()
-        .map(|port| Node::new(&node.position, Value::Text(format_port(port))))
-        .collect()
+    let texts = ports.into_iter().map(format_port);
+    texts.map(|text| Node::new(&node.position, Value::Text(text))).collect()
 }
 
 /// The identity of a port when files are merged: a later entry with the same key replaces the

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 
+use itertools::Itertools as _;
 pub use yaml::Position;
 
 /// Maximum number of problems in a report. More would only hide the first ones.
@@ -12,16 +13,11 @@ const PROBLEMS_MAX: usize = 1000;
 pub(crate) const NO_KEY_PATH: &str = "";
 
 /// The position of a value in the files, and the keys that lead to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{position}: {path}")]
 pub struct Origin {
     pub position: Position,
     pub path: String,
-}
-
-impl Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.position, self.path)
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,20 +40,11 @@ impl Display for Problem {
 }
 
 /// All errors of the files, in the order of their positions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.0.iter().join("\n"))]
 pub struct Errors(pub Vec<Problem>);
 
 impl std::error::Error for Errors {}
-
-impl Display for Errors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, problem) in self.0.iter().enumerate() {
-            let separator = if index == 0 { "" } else { "\n" };
-            write!(f, "{separator}{problem}")?;
-        }
-        Ok(())
-    }
-}
 
 /// Collects problems. All readers share it, so its lists are in cells.
 #[derive(Debug, Default)]

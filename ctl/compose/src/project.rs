@@ -94,6 +94,12 @@ impl Project {
         self.tree.get("services").is_some_and(|services| services.get(name).is_some())
     }
 
+    /// Removes the builds, and leaves the services that use their results without an image.
+    pub fn forget_builds(&mut self) {
+        self.rename_built_images(|_| Some(String::new()));
+        self.services.iter_mut().for_each(|service| service.build = None);
+    }
+
     /// Gives the image of each service with a `build` the name that `rename` returns, if any. Services
     /// without a `build` that use this image follow.
     pub fn rename_built_images(&mut self, rename: impl Fn(&Service) -> Option<String>) {

@@ -37,6 +37,8 @@ pub struct Input {
     /// Files with variables, instead of `.env`. If empty, the variable `COMPOSE_ENV_FILES` applies
     /// (only with [`Rules::Compose`]).
     pub env_files: Vec<String>,
+    /// Adds the files of an environment such as `staging`, and its name to that of the project.
+    pub environment: Option<String>,
     pub target: Target,
     pub deployed: Deployed,
     /// Name of the project, instead of the one in the files.

@@ -4,10 +4,12 @@
 //! x-swarm:
 //!   route: photos.example.com    the service with a published port gets `swarm.route` in its place
 //!   backup: every=1h             the services that write data get `swarm.backup`
+//!   after-copy: mask             this service becomes a job, and gets `swarm.after-copy`
 //! ```
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use types::ServiceSpec;
 use types::backup::PathRefusal;
@@ -15,8 +17,10 @@ use types::container_spec::MountKind;
 use types::dependency::DependencyCondition;
 use types::network::{Protocol, PublishedPort};
 use types::route::Route;
+use types::service::ServiceMode;
 use types::service::labels::{self, BACKUP, BACKUP_IF_UNNAMED};
 use types::task::RestartCondition;
+use types::update::UpdateConfig;
 use types::volume_layout::is_data_path;
 
 use crate::context::Context;
@@ -41,6 +45,13 @@ pub(crate) fn read(root: &mut Fields, services: &mut [Service]) -> Option<Schedu
     }
     let mut fields = root.get(STACK_KEY).filter(|item| has_stack_settings(item.node))?.fields()?;
     add_routes(&fields.items_or_text("route"), services);
+    if let Some(index) = fields.parse("after-copy", |name| index_of(name, services)) {
+        let spec = &mut services[index].spec;
+        spec.labels.insert(labels::AFTER_COPY.to_owned(), "true".to_owned());
+        spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        spec.update_config = UpdateConfig::default();
+        Arc::make_mut(&mut spec.task).restart_policy.condition = RestartCondition::None;
+    }
     let schedule =
         fields.parse("backup", |text| labels::check(BACKUP, text).map(|()| text.trim().to_owned()));
     let origin = fields.item.origin();

@@ -176,6 +176,16 @@ dialog.addEventListener('submit', async (event) => {
   toast(title + ': accepted');
 });
 
+// The browser ignores Enter while the button waits for a plan. One with a risk needs a second look.
+dialog.addEventListener('keydown', async ({ key, target }) => {
+  if (key !== 'Enter' || target.type !== 'number' || find('#plan').children.length) return;
+  dropPlan();
+  const planning = plan(new URLSearchParams(new FormData(target.form)));
+  const number = plans;
+  await planning;
+  if (number === plans) find('#confirm[data-harmless]')?.click();
+});
+
 dialog.addEventListener('close', () => {
   dropPlan();
   dialog.replaceChildren();

@@ -47,6 +47,13 @@ terminal.onData((text) => {
   const bytes = new TextEncoder().encode(text);
   for (let start = 0; start < bytes.length; start += CHUNK_BYTES) send('input', bytes.slice(start, start + CHUNK_BYTES));
 });
+// The program gets Tab and Escape, so the keyboard needs another way out.
+terminal.attachCustomKeyEventHandler((event) => {
+  if (!event.ctrlKey || !event.shiftKey || event.key.toLowerCase() !== 'f') return true;
+  event.preventDefault();
+  form.elements.command.focus();
+  return false;
+});
 terminal.onResize(() => send('resize'));
 form.addEventListener('submit', (event) => {
   event.preventDefault();

@@ -37,6 +37,7 @@ pub(crate) enum Tab {
     Logs,
     Settings,
     History,
+    Events,
 }
 
 impl Page {
@@ -47,6 +48,7 @@ impl Page {
         let (page_segments, tab) = match segments[..] {
             [_, _, "logs"] => (&segments[..2], Tab::Logs),
             ["services", _, "settings"] => (&segments[..2], Tab::Settings),
+            ["stacks", _, "events"] => (&segments[..2], Tab::Events),
             [_, _, "history"] => (&segments[..2], Tab::History),
             _ => (&segments[..], Tab::Tasks),
         };

@@ -112,6 +112,8 @@ pub enum LogSource {
     Container(String),
     /// The host of a route, whose requests become the lines.
     Route(String),
+    /// The name of a stack, with the lines of `swarmctl stack events`.
+    Stack(String),
 }
 
 pub(crate) async fn with_timeout<T>(call: Call<'_, T>) -> Result<T, String> {

@@ -22,21 +22,19 @@ pub(crate) fn form(
 ) -> Html {
     let name = parameter(query, "name");
     let number = parameter(query, "number");
-    // An action on a node has its ID as `name`, and the heading shows the hostname instead.
-    let node_view = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
-    let subject = node_view.map_or_else(|| name.clone(), |view| view.name.clone());
-    let shows_subject = node_view.is_some() || !verb.creates();
+    let plan = planned.as_ref().ok().map(|(plan, _)| plan);
+    // Enter in a number confirms such a plan as soon as it arrives.
+    let is_harmless = plan.is_some_and(|plan| plan.risks.is_empty() && plan.objections.is_empty());
     let has_input = verb.inputs().iter().all(|(flag, _)| !parameter(query, flag).is_empty());
     // `basis` is a fingerprint of the swarm, by which the server detects an outdated plan.
     let confirmation_query = planned
         .as_ref()
         .ok()
         .map(|(_, action)| format!("{}&basis={}", action.query(), action.basis(swarm)));
-    let risks =
-        types::risk::RiskKinds::unaccepted(planned.iter().flat_map(|(plan, _)| &plan.risks));
+    let risks = types::risk::RiskKinds::unaccepted(plan.iter().flat_map(|plan| &plan.risks));
     html! {
         form autocomplete="off" {
-            h2 #action { (verb.label()) @if verb.inputs().is_empty() { " " } @else { " of " } @if shows_subject { (subject) } }
+            h2 #action { (title(verb, &name, plan)) }
             input type="hidden" name="verb" value=(verb.key());
             @if verb.creates() {
                 label { "Name" input name="name" required autofocus; }
@@ -77,11 +75,28 @@ pub(crate) fn form(
             footer {
                 button type="button" data-close autofocus[!verb.has_content()] { "Cancel" }
                 button.primary #confirm disabled[confirmation_query.is_none()]
-                    value=[confirmation_query] {
+                    data-harmless[is_harmless] value=[confirmation_query] {
                     @if risks.0.is_empty() { "Confirm" } @else { "Accept " (risks) }
                 }
             }
         }
+    }
+}
+
+/// For a node or an entry of the trash, `name` is an ID, and the plan has the name that users know.
+fn title(verb: Verb, name: &str, plan: Option<&ChangePlan>) -> String {
+    let label = verb.label();
+    let object = plan.and_then(|plan| plan.objects.first()).map(|object| object.name.as_str());
+    match verb {
+        Verb::CreateSecret | Verb::CreateConfig => label.to_owned(),
+        Verb::Drain | Verb::Activate => format!("{label} {}", object.unwrap_or("node")),
+        Verb::RestoreVolume | Verb::ReplaceVolume => {
+            format!("{label} {}", object.unwrap_or("volume"))
+        }
+        Verb::RollBackData => format!("Roll back {name} with its data"),
+        Verb::BackUp => format!("Back up {name} now"),
+        _ if verb.inputs().is_empty() => format!("{label} {name}"),
+        _ => format!("{label} of {name}"),
     }
 }
 
@@ -94,7 +109,7 @@ fn render_plan(plan: &ChangePlan) -> Html {
             TaskEffect::Stop => badge(Tone::Quiet, "stops"),
             TaskEffect::Wait => badge(Tone::Warning, "waits"),
         };
-        let details = html! { (task.node) " " (task.reason) };
+        let details = html! { (task.node) " " (prose(&task.reason)) };
         html! { tr { td { (task.name) } td { (effect) } td.wide { (details) } } }
     });
     html! {

@@ -9,12 +9,13 @@ use futures::TryStreamExt as _;
 use proto::control::list_deployments_request::Of as HistorySubject;
 use proto::daemon::ImageSummary;
 use proto::logs::{LogLine, LogOptions};
+use report::Snapshot;
 use report::events::{Weight, sentence};
 use tokio::time::sleep;
 use types::deployment::DeploymentView;
-use types::{Event, NodeId, ServiceId, Timestamp};
+use types::{Event, NodeId, ServiceId, TaskId, Timestamp};
 
-use crate::address::parameter;
+use crate::address::{Page, parameter};
 use crate::backend::{LogSource, Machine, RETRY_PAUSE, Trash, with_timeout};
 use crate::past::{self, PERIODS, Past, Subject};
 use crate::source::Source;
@@ -37,7 +38,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 pub(crate) enum Need {
     Images(Option<NodeId>),
     Machine(Option<NodeId>),
-    VolumeSizes(Option<NodeId>),
+    /// With the names of the node's volumes, so that a new one restarts the feed.
+    VolumeSizes(Option<NodeId>, Vec<String>),
     /// The trash of all machines.
     Trash,
     /// The number is the sum of the subject's service versions, so a change restarts the feed.
@@ -79,6 +81,12 @@ pub(crate) struct Feeds {
     /// Log lines, oldest first, each with a unique number for the ID of its HTML element.
     pub(crate) lines: VecDeque<(u64, LogLine)>,
     last_line_number: u64,
+    /// The ended task whose node has delivered all of its lines.
+    pub(crate) read_task: Option<TaskId>,
+    /// The IDs of the stack's services whose names match the filter, as do all of their lines.
+    matching_services: Vec<String>,
+    /// The names that tell nodes with the same hostname apart, by ID.
+    node_names: BTreeMap<String, String>,
     /// Newest first.
     pub(crate) events: VecDeque<Incident>,
     /// The last error of each feed that is failing.
@@ -103,9 +111,21 @@ impl Feeds {
             || texts.into_iter().any(|text| text.to_lowercase().contains(&self.filter))
     }
 
+    /// Takes the names from a snapshot that lines and events lack.
+    pub(crate) fn note_names(&mut self, page: &Page, swarm: &Snapshot) {
+        if let Page::Stack(..) = page {
+            let matching = swarm.services.iter().filter(|entry| self.matches([entry.name()]));
+            self.matching_services = matching.map(|entry| entry.service.id.to_string()).collect();
+        }
+        let ambiguous = swarm.nodes.iter().filter(|(_, entry)| entry.name != entry.node.hostname());
+        self.node_names.extend(ambiguous.map(|(id, entry)| (id.to_string(), entry.name.clone())));
+    }
+
     fn add_lines(&mut self, lines: Vec<LogLine>) {
         for mut entry in lines {
-            if !self.matches([&*String::from_utf8_lossy(&entry.line)]) {
+            if !self.matching_services.contains(&entry.service_id)
+                && !self.matches([&*String::from_utf8_lossy(&entry.line)])
+            {
                 continue;
             }
             if entry.line.len() > LINE_BYTES_MAX {
@@ -122,7 +142,10 @@ impl Feeds {
 
     /// Routine events only appear if the user searches for them.
     fn add_events(&mut self, events: Vec<Event>) {
-        for event in events {
+        for mut event in events {
+            if let Some(name) = self.node_names.get(&event.id) {
+                event = event.with("name", name);
+            }
             let (weight, sentence) = sentence(&event);
             let words = [&sentence, &event.kind.to_string(), &event.action, &event.id];
             let texts = words.into_iter().chain(event.attributes.values());
@@ -144,12 +167,11 @@ impl Feeds {
         }
     }
 
-    /// Removes the error of a stopped feed and, for a machine, its containers, volumes or images.
+    /// Removes the error of a stopped feed and, for a machine, its containers or images.
     pub(crate) fn forget(&mut self, need: &Need) {
         self.mark_changed(need);
         match need {
             Need::Machine(node) => drop(self.machines.remove(node)),
-            Need::VolumeSizes(node) => drop(self.volume_sizes.remove(node)),
             Need::Images(node) => drop(self.images.remove(node)),
             Need::Usage(node, _) => self.past.iter_mut().for_each(|past| past.forget(*node)),
             _ => {}
@@ -190,7 +212,7 @@ impl Need {
                 mark_changed().images.insert(*node, images);
                 return Ok(OTHER_MACHINE_PERIOD);
             }
-            Self::VolumeSizes(node) => {
+            Self::VolumeSizes(node, _) => {
                 // A time limit would only make a node with many files begin again and again.
                 let volumes = backend.measured_volumes(*node).await?.into_iter();
                 let sizes = volumes.filter_map(|volume| Some((volume.name, volume.size_bytes?)));
@@ -228,7 +250,10 @@ impl Need {
                 let newest = feeds.borrow().lines.back().map(|(_, line)| line.timestamp);
                 let since = newest.map_or(0, |timestamp| timestamp.saturating_add(1));
                 let tail = Some(feeds.borrow().tail);
-                let options = LogOptions { follow: true, tail, since, ..LogOptions::default() };
+                // The task has ended. Only a read with an end tells silence from a missing answer.
+                let task = if let LogSource::Task(id) = log_source { Some(*id) } else { None };
+                let follow = task.is_none();
+                let options = LogOptions { follow, tail, since, ..LogOptions::default() };
                 let mut stream = with_timeout(backend.logs(log_source.clone(), options)).await?;
                 // The stream is open, so an earlier error no longer applies.
                 feeds.borrow_mut().mark_changed(self);
@@ -237,6 +262,7 @@ impl Need {
                     // All pages share one task, so a flood of lines must not keep it busy.
                     tokio::task::yield_now().await;
                 }
+                mark_changed().read_task = task;
             }
             Self::Events { is_audit } => {
                 let mut stream = with_timeout(backend.events(*is_audit)).await?;
@@ -276,6 +302,19 @@ mod tests {
         let shown: Vec<_> =
             feeds.events.iter().map(|incident| (&*incident.sentence, incident.count)).collect();
         assert_eq!(shown, [("a.1 exited with code 1", 9)]);
+    }
+
+    #[test]
+    fn nodes_with_the_same_hostname_have_their_own_rows() {
+        let names = ["a", "b"].map(|id| (id.to_owned(), format!("vm ({id})")));
+        let mut feeds = Feeds { node_names: names.into(), ..Feeds::default() };
+        let drain = |id: &str| {
+            let event = Event::of_cluster(Timestamp(1), types::EventKind::Node, "update", id);
+            event.with("name", "vm").with("availability.new", "drain")
+        };
+        feeds.add_events(vec![drain("a"), drain("b")]);
+        let shown: Vec<_> = feeds.events.iter().map(|incident| &*incident.sentence).collect();
+        assert_eq!(shown, ["node vm (b) was set to drain", "node vm (a) was set to drain"]);
     }
 
     #[test]

@@ -88,6 +88,7 @@ pub(crate) async fn run(source: &Source, page: Page, feeds: Feeds, html: watch::
         let state = state_receiver.borrow().clone();
         let is_new_snapshot = !Rc::ptr_eq(&shown_snapshot, &state.swarm);
         if is_new_snapshot {
+            feeds.borrow_mut().note_names(&open_page.page, &state.swarm);
             open_page.divide_earlier_lines(&state);
             open_page.start_and_stop_feeds(&state);
         }

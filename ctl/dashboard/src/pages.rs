@@ -112,7 +112,7 @@ pub(crate) fn terminal(swarm: &Snapshot, container: &str, base: &str) -> Html {
                         a.button href=(back) { "Close" }
                     }
                     @if swarm.is_reader { p.empty { "A terminal needs the role operator." } }
-                    @else { #terminal {} p.note { "Ctrl+Shift+V pastes. Closing this page ends the program." } }
+                    @else { #terminal {} p.note { "Ctrl+Shift+V pastes, and Ctrl+Shift+F moves the focus out. Closing this page ends the program." } }
                 }
             }
         }
@@ -144,6 +144,11 @@ pub(crate) fn live_part(view: &View<'_>) -> Html {
 
 fn is_offered(view: &View<'_>, menu_entry: &Page) -> bool {
     match menu_entry {
+        Page::Containers | Page::Images | Page::Networks | Page::Volumes | Page::Contents
+            if view.swarm.is_confined =>
+        {
+            false
+        }
         Page::Overview | Page::Containers | Page::Volumes | Page::Events => true,
         Page::Images => view.swarm.is_swarm() || !view.swarm.is_reader,
         Page::Audit => !view.swarm.is_reader,
@@ -287,10 +292,10 @@ fn list_page(view: &View<'_>, table: Option<Html>, hint: &str, example: &str) ->
                 h2 { "Nothing here yet" } p { (hint) }
                 @if !example.is_empty() { (command(view.swarm, example)) }
             }
-        } @else {
+        } @else if trash::entries(view).is_none() {
             .empty { p { "Nothing matches “" (view.feeds.filter) "”." } }
         }
-        @if *view.page == Page::Volumes { (trash::section(view)) }
+        @if *view.page == Page::Volumes || (*view.page == Page::Search && !view.feeds.filter.is_empty()) { (trash::section(view)) }
         @if matches!(view.page, Page::Containers | Page::Search) && view.has_many_nodes() {
             p.note { "In a swarm of this size, containers without a service are on the pages of \
                       their nodes." }

@@ -53,7 +53,9 @@ impl Sampler {
             let swarm = snapshot();
             let is_large = swarm.nodes.len() > NODES_MAX;
             let pages = self.recent_pages.borrow();
-            let nodes: HashSet<Option<NodeId>> = if is_large {
+            let nodes: HashSet<Option<NodeId>> = if swarm.is_confined {
+                HashSet::new()
+            } else if is_large {
                 pages.iter().flat_map(|(_, nodes)| nodes.clone()).collect()
             } else if swarm.is_swarm() {
                 swarm

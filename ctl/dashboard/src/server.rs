@@ -220,7 +220,14 @@ impl Server {
         let verb = Verb::from_query(query)?;
         let plan_and_action = async {
             let action = Action::parse(query)?;
-            Ok((with_timeout(self.source.backend.plan(action.clone())).await?, action))
+            let mut plan = with_timeout(self.source.backend.plan(action.clone())).await?;
+            // A manager calls a node by its hostname, which several nodes can have.
+            if let Some(node) = action.name.parse().ok().and_then(|id| swarm.nodes.get(&id))
+                && let Some(object) = plan.objects.first_mut()
+            {
+                object.name.clone_from(&node.name);
+            }
+            Ok((plan, action))
         };
         Ok(dialog::form(&swarm, verb, query, &plan_and_action.await))
     }

@@ -103,7 +103,7 @@ impl<'a> View<'a> {
             Page::Overview => !self.swarm.is_swarm(),
             _ => false,
         };
-        self.feeds.past.as_ref().filter(|_| has_charts)
+        self.feeds.past.as_ref().filter(|_| has_charts && !self.swarm.is_confined)
     }
 
     /// The nodes whose recorded samples the page reads. Any node can have run a service yesterday,
@@ -132,6 +132,12 @@ impl<'a> View<'a> {
             _ => vec![],
         };
         self.recording_nodes().into_iter().map(move |node| Need::Usage(node, services.clone()))
+    }
+
+    fn sizes_need(&self, machine: Option<NodeId>) -> Need {
+        let volumes = self.swarm.volumes.iter().flatten();
+        let own = volumes.filter(|volume| volume.node == machine.or(self.swarm.own_node));
+        Need::VolumeSizes(machine, own.map(|volume| volume.name.clone()).collect())
     }
 
     pub(crate) fn has_many_nodes(&self) -> bool {
@@ -164,21 +170,23 @@ impl<'a> View<'a> {
                 vec![Need::Machine(None), Need::Logs(LogSource::Container(format!("/{name}")))]
             }
             Page::Images | Page::Image(_) if !swarm.is_swarm() => vec![Need::Images(None)],
-            Page::Volumes if !swarm.is_swarm() => vec![Need::Machine(None), Need::Trash],
-            _ if !swarm.is_swarm() => vec![Need::Machine(None)],
-            Page::Route(host) if !swarm.is_reader => {
-                vec![Need::Logs(LogSource::Route(host.clone()))]
+            Page::Volumes | Page::Search if !swarm.is_swarm() => {
+                vec![Need::Machine(None), Need::Trash]
             }
+            _ if !swarm.is_swarm() => vec![Need::Machine(None)],
+            Page::Route(host) => vec![Need::Logs(LogSource::Route(host.clone()))],
             Page::Overview if !self.has_many_nodes() => vec![Need::Examination],
-            Page::Containers | Page::Search => near.map(Need::Machine).collect(),
+            Page::Containers => near.map(Need::Machine).collect(),
+            Page::Search => near.map(Need::Machine).chain([Need::Trash]).collect(),
             Page::Images | Page::Image(_) => near.map(Need::Images).collect(),
-            Page::Volumes => near.map(Need::VolumeSizes).chain([Need::Trash]).collect(),
+            Page::Volumes => near.map(|node| self.sizes_need(node)).chain([Need::Trash]).collect(),
             Page::Node(id) => {
                 ready.filter(|node| *node == Some(*id)).map(machine).map(Need::Machine).collect()
             }
             _ if self.services().is_empty() => vec![],
             Page::Service(name, Tab::History) => history(Of::Service(name.clone())),
             Page::Stack(name, Tab::History) => history(Of::Stack(name.clone())),
+            Page::Stack(name, Tab::Events) => vec![Need::Logs(LogSource::Stack(name.clone()))],
             Page::Service(_, Tab::Logs) | Page::Stack(_, Tab::Logs) => {
                 vec![Need::Logs(LogSource::Services(
                     self.services().iter().map(|service| service.service.id.to_string()).collect(),
@@ -196,7 +204,7 @@ impl<'a> View<'a> {
                     need,
                     Need::Machine(_)
                         | Need::Images(_)
-                        | Need::VolumeSizes(_)
+                        | Need::VolumeSizes(..)
                         | Need::Trash
                         | Need::Examination
                         | Need::Events { is_audit: true }

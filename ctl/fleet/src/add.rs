@@ -184,13 +184,8 @@ async fn upgrade_members<'a>(
     release: &Release,
 ) -> Result<(), Error> {
     let mut outdated: Vec<_> = candidates
-        .filter_map(|(candidate, line)| {
-            Some((
-                candidate.member.as_ref()?,
-                candidate.version.as_ref()?,
-                &candidate.machine,
-                line,
-            ))
+        .filter_map(|(Candidate { machine, version, member }, line)| {
+            Some((member.as_ref()?, version.as_ref()?, machine, line))
         })
         .collect();
     if outdated.is_empty() {

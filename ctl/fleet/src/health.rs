@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use types::node::NodeState;
 use types::{NodeId, Task, TaskId, TaskState, Timestamp};
 
-use crate::swarm::{OUTAGE_MAX, Swarm, list_nodes, retry};
+use crate::swarm::{OUTAGE_MAX, Swarm, retry};
 
 /// How long a restarted node must be healthy before the next one follows.
 const STABLE_TIME: Duration = Duration::from_secs(10);
@@ -46,7 +46,8 @@ fn check_managers(nodes: &[NodeView], excused: Option<NodeId>) -> Result<(), Err
 
 /// Waits until the swarm can lose a manager for a moment. The state of `excused` is ignored.
 pub(crate) async fn wait_for_managers(swarm: &Swarm, excused: Option<NodeId>) -> Result<(), Error> {
-    retry(OUTAGE_MAX, async || check_managers(&swarm.call(list_nodes).await?, excused)).await
+    retry(OUTAGE_MAX, async || check_managers(&swarm.call(Connection::list_nodes).await?, excused))
+        .await
 }
 
 /// Like [`wait_for_managers`] before a command shows any progress, so it says why it waits.
@@ -86,7 +87,7 @@ impl Expectation {
     /// Looks at the swarm once. Fails with the reason unless it has been healthy for long enough.
     pub(crate) async fn check(&mut self, swarm: &Swarm) -> Result<(), Error> {
         let observed = swarm.call(async |connection| {
-            self.compare(&list_nodes(connection).await?, &tasks_on(connection, self.node).await?)
+            self.compare(&connection.list_nodes().await?, &tasks_on(connection, self.node).await?)
         });
         let result = observed.await;
         if result.is_err() {

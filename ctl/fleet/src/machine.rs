@@ -21,6 +21,7 @@ use ctl_client::connection::daemon_address::SshHost;
 use ctl_client::connection::ssh::{Login, SharedSsh, await_daemon, shell_quote, skip_past};
 use ctl_client::error::Error;
 use ctl_client::flags::secret_input;
+use itertools::Itertools as _;
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, GetStatusResponse};
 use tokio::io::{
@@ -95,21 +96,16 @@ impl Finished {
         if self.code == Some(0) {
             return Ok(self.output);
         }
-        let lines: Vec<&str> =
-            self.errors.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        let last_lines = lines[lines.len().saturating_sub(ERROR_LINES)..].join("; ");
-        Err(Error::Failed(if lines.is_empty() {
-            "a command has failed without a message".to_owned()
-        } else {
-            last_lines
-        }))
+        let lines = self.errors.lines().map(str::trim).filter(|line| !line.is_empty());
+        let problem = lines.tail(ERROR_LINES).join("; ");
+        let fallback = "a command has failed without a message";
+        Err(Error::Failed(if problem.is_empty() { fallback.to_owned() } else { problem }))
     }
 }
 
 /// Parses the URLs of machines. A URL that is repeated counts once.
 pub fn parse_hosts(urls: &[String]) -> Result<Vec<SshHost>, Error> {
-    let mut seen = std::collections::BTreeSet::new();
-    urls.iter().filter(|url| seen.insert(*url)).map(|url| parse_host(url)).collect()
+    urls.iter().unique().map(|url| parse_host(url)).collect()
 }
 
 /// Unlike the address of a daemon, that of a machine has no path of a socket.
@@ -328,8 +324,7 @@ async fn check_password(ssh: &SharedSsh, password: &str) -> Result<(), Error> {
 
 /// The lines from which [`RUN_SCRIPT`] reads a script with its arguments.
 fn encode(script: &str, arguments: &[&str]) -> String {
-    let quoted: Vec<String> = arguments.iter().copied().map(shell_quote).collect();
-    let text = format!("set -- {}; {script}", quoted.join(" "));
+    let text = format!("set -- {}; {script}", arguments.iter().copied().map(shell_quote).join(" "));
     format!("swarm-script\n{}\n", text.replace('\\', r"\\").replace('\n', r"\n"))
 }
 
@@ -350,8 +345,7 @@ fn prompt_for_sudo(user: &str, host: &str) -> Result<Zeroizing<String>, Error> {
 async fn finish(mut child: Child, input: Option<&Path>) -> Result<Finished, Error> {
     let mut file = None;
     if let Some(path) = input {
-        let opened = tokio::fs::File::open(path).await;
-        file = Some(opened.map_err(|source| Error::File { path: path.to_owned(), source })?);
+        file = Some(tokio::fs::File::open(path).await.map_err(Error::at(path))?);
     }
     let stdin = child.stdin.take();
     let send = async move {

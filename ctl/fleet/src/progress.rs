@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
-use std::io::IsTerminal as _;
 
 use ctl_client::output;
 
@@ -39,9 +38,7 @@ impl Line<'_> {
         }
         steps[self.position].1 = step;
         let format = |(name, step): &(String, String)| format!("{name}: {step}");
-        let stderr = std::io::stderr();
-        let size = terminal_size::terminal_size_of(&stderr).filter(|_| stderr.is_terminal());
-        match size {
+        match terminal_size::terminal_size_of(std::io::stderr()) {
             // The cursor cannot return to lines that have left the screen.
             Some((width, height)) if steps.len() < usize::from(height.0) => {
                 let lines: Vec<String> = steps.iter().map(format).collect();

@@ -130,7 +130,7 @@ impl ReleaseFlags {
             },
             (None, None) => own_files(),
         };
-        let cache = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
+        let cache = tempfile::tempdir().map_err(Error::at(&std::env::temp_dir()))?;
         Ok(Release { source, is_explicit: self.is_set(), packages: Mutex::default(), cache })
     }
 
@@ -251,7 +251,7 @@ impl Release {
             Source::Site { .. } => {
                 let (url, digest) = self.url(variant).ok_or_else(|| variant.missing())?;
                 std::fs::write(&cached, download_verified(&url, digest).await?)
-                    .map_err(at(&cached))?;
+                    .map_err(Error::at(&cached))?;
                 Package { path: cached, digest }
             }
             Source::Directory(dir) => package_in(dir, variant)?,
@@ -281,10 +281,8 @@ fn check_own_version(version: &str, own: &str, architecture: &str) -> Result<(),
 fn parse_checksums(text: &str) -> BTreeMap<String, Digest> {
     let entry = |line: &str| {
         let (hex, name) = line.split_once(' ')?;
-        Some((
-            name.trim().trim_start_matches('*').to_owned(),
-            Digest::from_hex(&hex.to_lowercase())?,
-        ))
+        let digest = Digest::from_hex(&hex.to_lowercase())?;
+        Some((name.trim().trim_start_matches('*').to_owned(), digest))
     };
     text.lines().filter_map(entry).collect()
 }
@@ -329,7 +327,7 @@ async fn pack_own_files(prefix: &Path, variant: &Variant, archive: &Path) -> Res
     let pack = r#"sh "$0" unpack "$1" "$2.d/swarmd"; tar -cf "$2.tar" -C "$2.d" swarmd; gzip -1 < "$2.tar" > "$2""#;
     let mut shell = Command::new("sh");
     let packed = shell.args(["-ec", pack]).args([&script, prefix, archive]).output().await;
-    let result = packed.map_err(at(&script))?;
+    let result = packed.map_err(Error::at(&script))?;
     if !result.status.success() {
         let problem = String::from_utf8_lossy(&result.stderr);
         return Err(Error::Failed(format!(
@@ -366,30 +364,26 @@ async fn download_verified(url: &str, digest: Digest) -> Result<Vec<u8>, Error> 
 }
 
 fn file_names(dir: &Path) -> Result<Vec<String>, Error> {
-    let entries = dir.read_dir().map_err(at(dir))?;
+    let entries = dir.read_dir().map_err(Error::at(dir))?;
     Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
 }
 
 fn read(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let metadata = path.metadata().map_err(at(path))?;
+    let metadata = path.metadata().map_err(Error::at(path))?;
     if !metadata.is_file() || metadata.len() > bytes_max as u64 {
         let problem =
             format!("{} is not a file of at most {} MiB", path.display(), bytes_max >> 20);
         return Err(Error::Failed(problem));
     }
-    std::fs::read(path).map_err(at(path))
+    std::fs::read(path).map_err(Error::at(path))
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {
-    types::text_file::read(&read(path, TEXT_BYTES_MAX)?[..]).map_err(at(path))
+    types::text_file::read(&read(path, TEXT_BYTES_MAX)?[..]).map_err(Error::at(path))
 }
 
 fn digest_of(path: &Path) -> Result<Digest, Error> {
     Ok(Digest::of(&read(path, PACKAGE_BYTES_MAX)?))
-}
-
-fn at(path: &Path) -> impl FnOnce(std::io::Error) -> Error {
-    move |source| Error::File { path: path.to_owned(), source }
 }
 
 #[cfg(test)]

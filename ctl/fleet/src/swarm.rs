@@ -10,7 +10,7 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::connection::daemon_address::DaemonAddress;
 use ctl_client::error::Error;
 use futures::future::join_all;
-use proto::control::{GetClusterRequest, GetUnlockKeyRequest, ListNodesRequest};
+use proto::control::{GetClusterRequest, GetUnlockKeyRequest};
 use proto::convert::NodeView;
 use proto::maintenance::{ClaimRequest, GetStatusRequest, GetStatusResponse};
 use tokio::time::{Instant, sleep};
@@ -68,12 +68,8 @@ impl Swarm {
             }
             connected => connected?,
         };
-        let cluster = connection
-            .control()
-            .get_cluster(GetClusterRequest {})
-            .await?
-            .cluster
-            .unwrap_or_default();
+        let response = connection.control().get_cluster(GetClusterRequest {}).await?;
+        let cluster = response.cluster.unwrap_or_default();
         Ok(Self {
             host: host.quiet(),
             connection: RefCell::new(Some(connection)),
@@ -103,14 +99,11 @@ impl Swarm {
     ) -> Result<T, Error> {
         let attempt = async { request(&self.connection().await?).await };
         let timed_out = |_| Error::Connect("the manager does not respond".to_owned());
-        let result = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(attempt))
-            .await
-            .map_err(timed_out)
-            .flatten();
-        if result
-            .as_ref()
-            .is_err_and(|error| matches!(error, Error::Connect(_)) || error.is_lost_connection())
-        {
+        let limited = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(attempt));
+        let result = limited.await.map_err(timed_out).flatten();
+        let is_lost =
+            |error: &Error| matches!(error, Error::Connect(_)) || error.is_lost_connection();
+        if result.as_ref().is_err_and(is_lost) {
             self.connection.replace(None);
         }
         result
@@ -126,7 +119,7 @@ impl Swarm {
 
     #[boxed::local_future]
     pub async fn nodes(&self) -> Result<Vec<NodeView>, Error> {
-        self.persist(list_nodes).await
+        self.persist(Connection::list_nodes).await
     }
 
     /// The nodes with these names or IDs; all nodes if there are no keys.
@@ -134,8 +127,7 @@ impl Swarm {
         let connection = self.connection().await?;
         let mut ids = vec![];
         for key in keys {
-            let request = proto::control::GetNodeRequest { key: key.clone() };
-            ids.push(connection.control().get_node(request).await?.into_view()?.node.id);
+            ids.push(ctl_client::node_spec::read(&connection, key).await?.id);
         }
         let mut nodes = self.nodes().await?;
         nodes.retain(|view| keys.is_empty() || ids.contains(&view.node.id));
@@ -231,9 +223,4 @@ impl Swarm {
         release_all().await;
         result
     }
-}
-
-#[boxed::local_future]
-pub async fn list_nodes(connection: &Connection) -> Result<Vec<NodeView>, Error> {
-    Ok(connection.control().list_nodes(ListNodesRequest::default()).await?.into_views()?)
 }

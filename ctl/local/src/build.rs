@@ -32,7 +32,6 @@ pub mod project;
 mod raw_json;
 mod result;
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use ctl_client::connection::connect::{Connection, Host};
@@ -47,6 +46,7 @@ use proto::builds::builds_client::BuildsClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::exec::has_terminal;
 use agents::SshAgents;
 use answers::{Answers, Selection};
 use context::BuildFiles;
@@ -187,10 +187,6 @@ impl Build {
 /// Sends a request. A failure is ignored, because the responses explain why the call has ended.
 async fn send(requests: &mpsc::Sender<wire::BuildRequest>, request: Request) {
     drop(requests.send(wire::BuildRequest { request: Some(request) }).await);
-}
-
-fn has_terminal() -> bool {
-    std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
 }
 
 /// Connects the user to the shell in a failed step. The node identifies that shell by `key`.

@@ -217,10 +217,16 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
         Sink::Local { .. } | Sink::Stdout => "Copying from container",
     };
     let (sender, receiver) = channel();
-    let counter = sender.counter();
+    let counter = sender.counter.clone();
     let cancellation = Notify::new();
+    let interrupted = || Error::Interrupted("interrupted: the copy is incomplete".to_owned());
     let copying = async {
-        let reading = transfer::read(source, sender, &cancellation);
+        let reading = async {
+            tokio::select! {
+                result = source.read(sender) => result,
+                () = cancellation.notified() => Err(interrupted()),
+            }
+        };
         let (read, written) = tokio::join!(reading, sink.write(receiver));
         // A failed source truncates the archive, so the sink fails too. Report the source's error.
         read.and(written)
@@ -238,7 +244,7 @@ async fn copy(source: Source, sink: Sink, shows_progress: bool) -> Result<u64, E
             // does not wait for that.
             _ = ctrl_c.recv() => {
                 if is_interrupted {
-                    break Err(transfer::interrupted());
+                    break Err(interrupted());
                 }
                 is_interrupted = true;
                 cancellation.notify_one();

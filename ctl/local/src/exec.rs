@@ -32,6 +32,10 @@ impl Exec {
     }
 }
 
+pub(crate) fn has_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+}
+
 /// A command for a container, and its connection to the user.
 #[derive(Args, Debug)]
 pub struct ExecOptions {
@@ -70,8 +74,7 @@ pub struct ExecOptions {
 impl ExecOptions {
     /// Implies `--tty` for an interactive command in the foreground if the user has a terminal.
     pub(crate) fn with_terminal(mut self) -> Self {
-        let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        self.tty |= has_terminal && self.interactive && !self.detach;
+        self.tty |= has_terminal() && self.interactive && !self.detach;
         self
     }
 

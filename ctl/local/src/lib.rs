@@ -6,6 +6,7 @@
 mod attach;
 pub mod build;
 pub mod builder;
+mod cells;
 mod commit;
 pub mod compose;
 pub mod container;

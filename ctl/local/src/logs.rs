@@ -6,7 +6,7 @@ use ctl_client::error::Error;
 use ctl_client::service_logs::Logs as ServiceLogs;
 use proto::containers::ReadLogsRequest;
 use proto::local::{Container, ListRequest};
-use proto::logs::LogOptions;
+use proto::logs::{LogLine, LogOptions};
 use types::id::short_id;
 
 /// Fetch the logs of a container, a task or a service
@@ -75,15 +75,23 @@ impl Logs {
         options: LogOptions,
     ) -> Result<(), Error> {
         for key in self.logs.keys() {
-            let request = ReadLogsRequest { options: Some(options) };
-            let mut batches = connection.container(key)?.read_logs(request).await?;
-            while let Some(batch) = batches.message().await? {
-                for line in batch.lines {
-                    let no_prefix = "";
-                    self.logs.print(no_prefix, &line)?;
-                }
-            }
+            let no_prefix = "";
+            read(connection, key, options, |line| self.logs.print(no_prefix, line)).await?;
         }
         Ok(())
     }
+}
+
+pub(crate) async fn read(
+    connection: &Connection,
+    key: &str,
+    options: LogOptions,
+    mut print_line: impl FnMut(&LogLine) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let request = ReadLogsRequest { options: Some(options) };
+    let mut batches = connection.container(key)?.read_logs(request).await?;
+    while let Some(batch) = batches.message().await? {
+        batch.lines.iter().try_for_each(&mut print_line)?;
+    }
+    Ok(())
 }

@@ -5,8 +5,9 @@ use ctl_client::credentials::{DOCKER_HUB, credentials, direct_client};
 use ctl_client::error::Error;
 use ctl_client::flags::filter::{Filter, Filters};
 use ctl_client::output::format::{Column, Format, Row, print_rows, row, shown};
-use ctl_client::output::task_list::truncate;
 use registry::FoundRepository;
+
+use crate::cells::abbreviate;
 
 const COLUMNS: [Column; 4] = [
     shown("Name", "NAME"),
@@ -74,14 +75,13 @@ impl Search {
 
     fn row(&self, registry: &str, repository: FoundRepository) -> Row {
         let description = repository.description.replace(['\n', '\r'], " ");
-        let is_long = description.chars().count() > DESCRIPTION_LEN && !self.no_trunc;
         let is_table = matches!(self.format, None | Some(Format::Table(_)));
         let name = match registry {
             DOCKER_HUB => repository.name,
             registry => format!("{registry}/{}", repository.name),
         };
         let shown_description =
-            if is_long { truncate(&description, DESCRIPTION_LEN - 1) + "…" } else { description };
+            if self.no_trunc { description } else { abbreviate(&description, DESCRIPTION_LEN) };
         let mark = if repository.is_official { "[OK]" } else { "" };
         let official = if is_table { mark.into() } else { repository.is_official.into() };
         let stars = repository.star_count.into();

@@ -43,6 +43,10 @@ pub enum Command {
     Update(update::Update),
 }
 
+pub(crate) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
+    Ok(connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes)
+}
+
 /// The properties of a volume that filters compare.
 pub fn filter_properties(volume: &Volume) -> Candidate<'_> {
     Candidate {
@@ -74,8 +78,7 @@ pub async fn prunable_names(
     includes_named: bool,
     filters: &Filters<'_>,
 ) -> Result<Vec<String>, Error> {
-    let response = connection.volumes()?.list(ListVolumesRequest::default()).await?;
-    let mut volumes = response.volumes;
+    let mut volumes = list(connection).await?;
     for volume in &volumes {
         let unowned = Candidate { is_used: !volume.tasks.is_empty(), ..filter_properties(volume) };
         if unowned.is_pruned(includes_named, filters)

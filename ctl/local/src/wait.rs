@@ -32,7 +32,5 @@ impl Wait {
 }
 
 async fn exit_code(connection: &Connection, task: &str) -> Result<i32, Error> {
-    let containers = connection.container(task)?;
-    let exit = containers.wait(WaitRequest::default()).await?;
-    Ok(exit.exit_code)
+    Ok(connection.container(task)?.wait(WaitRequest::default()).await?.exit_code)
 }

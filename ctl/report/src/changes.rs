@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use itertools::Itertools as _;
 use serde_json::Value;
 use syntax::human;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan, differences};
@@ -228,11 +229,11 @@ fn short_form(name: &str, json: &Value) -> String {
         (_, Value::Null) => String::new(),
         (_, Value::String(text)) => text.clone(),
         (_, Value::Array(items)) => {
-            let words = items.iter().map(|item| match item {
+            let mut words = items.iter().map(|item| match item {
                 Value::String(word) => quote(word),
                 _ => short_form(name, item),
             });
-            words.collect::<Vec<_>>().join(" ")
+            words.join(" ")
         }
         ("Mounts", _) => {
             let source = Some(field("Source")).filter(|source| !source.is_empty());
@@ -255,7 +256,7 @@ fn short_form(name: &str, json: &Value) -> String {
         (_, Value::Object(fields)) => {
             let pairs = fields.iter().map(|(key, item)| (snake_case(key), short_form(key, item)));
             let set = pairs.filter(|(_, text)| !matches!(text.as_str(), "" | "0" | "false"));
-            set.map(|(key, text)| format!("{key}={text}")).collect::<Vec<_>>().join(", ")
+            set.map(|(key, text)| format!("{key}={text}")).join(", ")
         }
         _ => json.to_string(),
     }
@@ -272,17 +273,27 @@ pub(crate) fn image_change(old: &str, new: &str) -> [String; 2] {
     })
 }
 
+/// Describes a deployment by where it comes from, if that is an earlier one or another stack.
+#[must_use]
+pub fn origin(view: &DeploymentView) -> Option<String> {
+    Some(match (&view.source, view.restores) {
+        _ if view.is_automatic => "automatic rollback".to_owned(),
+        (Some(stack), _) if view.returns_data => format!("data of {stack}"),
+        (Some(stack), _) => format!("images of {stack}"),
+        (None, Some(number)) if view.returns_data => format!("rollback to {number} with data"),
+        (None, number) => format!("rollback to {}", number?),
+    })
+}
+
 /// Describes a deployment in a line: by its changed keys, and for a stack by its changed objects.
 #[must_use]
 pub fn summary(view: &DeploymentView, is_service: bool) -> String {
-    if view.is_automatic {
-        return "automatic rollback".to_owned();
+    if let Some(text) = origin(view) {
+        return text;
     }
     let objects = &view.changes.objects;
-    match (view.restores, objects.first()) {
-        (Some(number), _) if view.returns_data => format!("rollback to {number} with data"),
-        (Some(number), _) => format!("rollback to {number}"),
-        (None, Some(service)) if is_service => {
+    match objects.first() {
+        Some(service) if is_service => {
             // For a new service, or with a warning that the previous spec is unknown, all fields
             // look new. The summary then names only the image.
             let looks_new =
@@ -291,11 +302,10 @@ pub fn summary(view: &DeploymentView, is_service: bool) -> String {
             changes.retain(|change| !looks_new || change.key == "image");
             changed_keys(&changes)
         }
-        (None, _) => {
+        _ => {
             // Services come first, because the list is truncated and they matter most.
-            let mut objects: Vec<&ObjectPlan> = objects.iter().collect();
-            objects.sort_by_key(|object| object.kind != "service");
-            abbreviated(objects.into_iter().map(describe_object).collect())
+            let sorted = objects.iter().sorted_by_key(|object| object.kind != "service");
+            abbreviated(sorted.map(describe_object).collect())
         }
     }
 }

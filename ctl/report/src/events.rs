@@ -1,5 +1,6 @@
 //! One sentence for each kind of event, and for each entry of the audit log.
 
+use itertools::Itertools as _;
 use types::id::short_id;
 use types::task::TaskCause;
 use types::{Event, EventKind};
@@ -300,6 +301,14 @@ fn request(event: &Event, name: &str) -> String {
     if let Some((_, deed)) = REQUESTS.iter().find(|(known, _)| *known == request) {
         return (*deed).to_owned();
     }
+    // These requests get a further entry for each volume that they have changed.
+    match (request, event.attribute("volume")) {
+        ("RemoveOfStack", "") => return format!("asked a node to remove the volumes of {name}"),
+        ("RemoveOfStack", volume) => return format!("removed volume {volume} of stack {name}"),
+        ("RestoreFromTrash", "") => return format!("asked for entry {name} of the trash"),
+        ("RestoreFromTrash", volume) => return format!("restored volume {volume} from the trash"),
+        _ => {}
+    }
     let words = match request.split_once(" /") {
         Some(("POST", path)) => path.rsplit('/').next().unwrap_or(path).to_owned(),
         Some((method, _)) => method.to_lowercase(),
@@ -314,8 +323,7 @@ fn request(event: &Event, name: &str) -> String {
         _ => noun.replace('_', " "),
     };
     let deed = past(verb);
-    let parts = [&deed, &noun, name].into_iter().filter(|part| !part.is_empty());
-    parts.collect::<Vec<_>>().join(" ")
+    [&deed, &noun, name].into_iter().filter(|part| !part.is_empty()).join(" ")
 }
 
 #[cfg(test)]
@@ -341,6 +349,9 @@ audit request | type=daemon;request=VerifyNetworks | Notable root checked the no
 audit request | type=container;name=db;request=Start | Notable root started container db
 audit request | type=container;name=db;request=POST /containers/{id}/stop | Notable root stopped container db
 audit request | type=image;name=web:1;request=DELETE /images/{name} | Notable root removed image web:1
+audit request | type=volume;name=wiki;request=RemoveOfStack | Notable root asked a node to remove the volumes of wiki
+audit request | type=volume;name=wiki;request=RemoveOfStack;volume=wiki_db | Notable root removed volume wiki_db of stack wiki
+audit request | type=volume;name=7f6c;request=RestoreFromTrash;volume=db | Notable root restored volume db from the trash
 audit fail | type=volume;name=a;request=Remove;error=in use | Failure root removed volume a, but it failed: in use
 audit exec_start | name=web.1.0000000000000000000000001;subject=sh | Notable root ran `sh` in web.1.000000000000
 task update | name=a.1;state.new=failed;error=task: non-zero exit (1) | Failure a.1 exited with code 1

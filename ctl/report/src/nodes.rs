@@ -1,16 +1,14 @@
 //! The names of nodes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
 use types::id::short_id;
 use types::{Node, NodeId};
 
 /// The hostname of each node. Machines from one image can have the same, and then also get their ID.
 pub fn names<'a>(nodes: impl Iterator<Item = &'a Node> + Clone) -> BTreeMap<NodeId, String> {
-    let mut counts = HashMap::<String, usize>::new();
-    for node in nodes.clone() {
-        *counts.entry(node.hostname()).or_default() += 1;
-    }
+    let counts = nodes.clone().counts_by(Node::hostname);
     let name = |node: &Node| match node.hostname() {
         hostname if counts[&hostname] > 1 => format!("{hostname} ({})", short_id(node.id.as_str())),
         hostname => hostname,

@@ -18,8 +18,10 @@ pub struct Snapshot {
     pub name: String,
     /// The prefix of displayed commands: `swarmctl` with the flag that selects this daemon.
     pub program: String,
-    /// Whether the user has the role reader, and so cannot change anything.
+    /// Whether the user is a reader or deployer, and so cannot change anything in the dashboard.
     pub is_reader: bool,
+    /// Whether the user only sees some stacks, and no other objects or measurements.
+    pub is_confined: bool,
     /// The node of the daemon, unless the user is remote.
     pub own_node: Option<NodeId>,
     pub nodes: BTreeMap<NodeId, NodeView>,

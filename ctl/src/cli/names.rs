@@ -9,9 +9,7 @@ use ctl_client::connection::context::{self, ContextStore};
 use ctl_client::error::Error;
 use futures::stream::FuturesOrdered;
 use futures::{StreamExt as _, TryFutureExt as _};
-use proto::control::{
-    ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
-};
+use proto::control::{ListNetworksRequest, ListTasksRequest};
 use proto::daemon::{ListImagesRequest, ListPluginsRequest, ListVolumesRequest};
 use proto::local::ListRequest;
 use types::missing::{Missing, NameKind};
@@ -150,13 +148,11 @@ async fn in_swarm(connection: &Connection, kind: NameKind) -> Result<Vec<String>
 }
 
 async fn nodes(connection: &Connection) -> Result<impl Iterator<Item = Node>, Error> {
-    let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
-    Ok(list.into_views()?.into_iter().map(|view| view.node))
+    Ok(connection.list_nodes().await?.into_iter().map(|view| view.node))
 }
 
 async fn services(connection: &Connection) -> Result<impl Iterator<Item = Service>, Error> {
-    let list = connection.control().list_services(ListServicesRequest::default()).await?;
-    Ok(list.into_views()?.into_iter().map(|view| view.service))
+    Ok(connection.list_services().await?.into_iter().map(|view| view.service))
 }
 
 /// Adds the nearest names to errors about missing objects. `command` is the one that has failed,

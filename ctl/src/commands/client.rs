@@ -66,6 +66,7 @@ impl From<RoleFlag> for ClientRole {
   swarmctl client create dashboard --role reader --expiry 720h -o dashboard.context
   ssh manager swarmctl client create laptop --role operator -o - | swarmctl context import prod -
   swarmctl client create ci --role deployer --stack shop --allow route=shop.example.com
+  swarmctl client create ada --role deployer --stack shop-staging --read shop
   swarmctl client create portainer --role operator --docker-certs certs
 
 Generates a key and a client certificate, and writes both to a context file. Import the file on the
@@ -83,9 +84,12 @@ pub(crate) struct Create {
     /// Stack of a deployer, or a pattern such as 'pr-*'; repeatable
     #[arg(long = "stack", value_name = "STACK")]
     stacks: Vec<String>,
-    /// Grant for a deployer: exec, managers, nodes, link-local, route=HOST, port=NUMBER,
-    /// network=NAME, secret=NAME, image=PREFIX, label=PREFIX, memory=SIZE, cpus=NUMBER or
-    /// max-networks=NUMBER; repeatable
+    /// Further stack or pattern that a deployer may read, or the only ones of a reader; repeatable
+    #[arg(long = "read", value_name = "STACK")]
+    read_stacks: Vec<String>,
+    /// Grant for a deployer: exec, managers, nodes, link-local, visitors, read=STACK, route=HOST,
+    /// port=NUMBER, network=NAME, secret=NAME, image=PREFIX, label=PREFIX, memory=SIZE, cpus=NUMBER
+    /// or max-networks=NUMBER; repeatable
     #[arg(long = "allow", value_name = "GRANT")]
     grants: Vec<String>,
     #[command(flatten)]
@@ -115,28 +119,35 @@ struct KeyFlags {
 impl Create {
     /// The stacks and grants, if the role has any.
     fn confinement(&self) -> Result<Option<Confinement>, Error> {
-        let confinement = Confinement { stacks: self.stacks.clone(), grants: self.grants.clone() };
+        let of_reads = self.read_stacks.iter().map(|stack| format!("read={stack}"));
+        let grants = self.grants.iter().cloned().chain(of_reads).collect();
+        let confinement = Confinement { stacks: self.stacks.clone(), grants };
         let problem = match self.role {
-            RoleFlag::Deployer if self.key.docker_certs.is_some() => NO_DOCKER_API.to_owned(),
-            RoleFlag::Deployer => {
-                return confinement.check().map(|()| Some(confinement)).map_err(Error::Usage);
-            }
             RoleFlag::Reader | RoleFlag::Operator if confinement == Confinement::default() => {
                 return Ok(None);
             }
-            RoleFlag::Reader | RoleFlag::Operator => {
-                "--stack and --allow need --role deployer".to_owned()
+            RoleFlag::Operator => "--stack, --read and --allow need --role deployer",
+            RoleFlag::Reader if !self.stacks.is_empty() || self.read_stacks.is_empty() => {
+                "--stack and --allow need --role deployer: to limit a reader, use --read STACK"
+            }
+            RoleFlag::Reader | RoleFlag::Deployer if self.key.docker_certs.is_some() => {
+                NO_DOCKER_API
+            }
+            RoleFlag::Reader | RoleFlag::Deployer => {
+                return confinement.check().map(|()| Some(confinement)).map_err(Error::Usage);
             }
         };
-        Err(Error::Usage(problem))
+        Err(Error::Usage(problem.to_owned()))
     }
 
     async fn run(self, host: &Host) -> Result<(), Error> {
         let confinement = self.confinement()?;
         let (private_key, csr_pem) = self.key.generate(&self.name)?;
+        // A reader of some stacks is a deployer without a stack of its own.
+        let role = if confinement.is_some() { ClientRole::Deployer } else { self.role.into() };
         let request = CreateClientRequest {
             name: self.name.clone(),
-            role: objects::ClientRole::from(ClientRole::from(self.role)).into(),
+            role: objects::ClientRole::from(role).into(),
             expires_in: self.key.expires_in(),
             csr_pem,
             confinement: confinement.as_ref().map(Into::into),
@@ -175,7 +186,7 @@ impl Renew {
         // A renewal cannot be undone, and `client ls` would show the expiry of a key that no one has.
         let directory = self.key.output.as_deref().and_then(Path::parent);
         if let Some(path) = directory.filter(|path| !path.as_os_str().is_empty()) {
-            path.metadata().map_err(|source| Error::File { path: path.to_owned(), source })?;
+            path.metadata().map_err(Error::at(path))?;
         }
         if self.key.docker_certs.is_some() {
             let views = control.list_clients(ListClientsRequest {}).await?.clients;
@@ -219,9 +230,7 @@ impl Update {
             removed_grants: self.removed,
         };
         let response = host.connect().await?.control().update_client(request).await?;
-        for warning in &response.warnings {
-            output::note(format!("warning: {warning}"));
-        }
+        output::warnings(&response.warnings);
         if !response.released_services.is_empty() {
             let names = response.released_services.join(", ");
             output::note(format!("These services may now run on managers: {names}"));
@@ -269,9 +278,7 @@ impl KeyFlags {
         {
             output::note(format!("warning: {}: {}", finding.problem, finding.remedy));
         }
-        for warning in &response.warnings {
-            output::note(format!("warning: {warning}"));
-        }
+        output::warnings(&response.warnings);
         let root = response.root_cert_pem;
         let certificate = response.certificate_pem;
         if let Some(dir) = &self.docker_certs {
@@ -298,7 +305,7 @@ const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
     let mut builder = std::fs::DirBuilder::new();
     let created = builder.recursive(true).mode(0o700).create(dir);
-    created.map_err(|source| Error::File { path: dir.to_owned(), source })?;
+    created.map_err(Error::at(dir))?;
     for (index, content) in contents.into_iter().enumerate() {
         let path = dir.join(DOCKER_FILES[index]);
         if let Err(source) = write_new(&path, content.as_bytes()) {
@@ -354,7 +361,8 @@ impl Ls {
             };
             let created = human::ago(now, client.created_at);
             let Confinement { stacks, grants } = client.confinement.unwrap_or_default();
-            let role = client.role.to_string();
+            let only_reads = client.role == ClientRole::Deployer && stacks.is_empty();
+            let role = if only_reads { ClientRole::Reader } else { client.role }.to_string();
             let values =
                 [view.id, client.name, role, created, expires, stacks.join(","), grants.join(",")];
             rows.push(row(&COLUMNS, values.map(Value::from)));

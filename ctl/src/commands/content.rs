@@ -18,7 +18,8 @@ use ctl_client::output::format::{
     self, Column, Format, Row, hidden, labels, print_objects, row, shown,
 };
 use ctl_client::output::{human, natural};
-use proto::control::{ListServicesRequest, ServiceSelection};
+use itertools::Itertools as _;
+use proto::control::ServiceSelection;
 use serde_json::{Value, json};
 use types::dependency::DependencyCondition;
 use types::deployment::Stage;
@@ -79,8 +80,7 @@ impl RestartFlags {
             return Ok(vec![]);
         }
         let names = restarted_by(connection, id, &self.services).await?;
-        let list = connection.control().list_services(ListServicesRequest::default()).await?;
-        let services = list.into_views()?.into_iter().map(|view| view.service);
+        let services = connection.list_services().await?.into_iter().map(|view| view.service);
         Ok(Vec::from_iter(services.filter(|service| {
             names.contains(&service.spec.name)
                 && service.update_state() == Some(UpdateState::Updating)
@@ -117,8 +117,7 @@ pub(crate) async fn restarted_by(
     id: ContentId,
     selected: &[String],
 ) -> Result<Vec<String>, Error> {
-    let list = connection.control().list_services(ListServicesRequest::default()).await?;
-    let views = list.into_views()?;
+    let views = connection.list_services().await?;
     let awaited: BTreeSet<&String> = views
         .iter()
         .flat_map(|view| &view.service.spec.depends_on)
@@ -156,10 +155,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
         let file = std::fs::File::open(path);
         file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut data))
     };
-    match read {
-        Ok(_) => Ok(data),
-        Err(source) => Err(Error::File { path: path.to_owned(), source }),
-    }
+    read.map_err(Error::at(path))?;
+    Ok(data)
 }
 
 pub(crate) async fn inspect_json<Id: ContentKind>(
@@ -234,8 +231,7 @@ fn show<Id: ContentKind>(
     format: Option<&Format>,
 ) -> Result<(), Error> {
     if is_pretty {
-        let texts: Vec<_> = contents.iter().map(pretty).collect();
-        return Ok(output::write(&texts.join("\n"))?);
+        return Ok(output::write(&contents.iter().map(pretty).join("\n"))?);
     }
     let objects: Vec<_> = contents.iter().map(docker_json).collect();
     print_objects(&objects, format)
@@ -245,8 +241,6 @@ fn show<Id: ContentKind>(
 fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<Row> {
     contents.sort_by(|left, right| natural::order(&left.spec.name, &right.spec.name));
     let to_row = |content: &Content<Id>| {
-        let numbers: Vec<String> =
-            content.versions.iter().map(|version| version.number.to_string()).collect();
         let cells = [
             content.id.to_string().into(),
             content.spec.name.as_str().into(),
@@ -255,7 +249,7 @@ fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<
             human::ago(now, content.meta.created_at).into(),
             human::ago(now, content.meta.updated_at).into(),
             labels(&content.spec.labels),
-            numbers.join(",").into(),
+            content.versions.iter().map(|version| version.number).join(",").into(),
         ];
         row(&COLUMNS, cells)
     };

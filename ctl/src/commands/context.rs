@@ -160,7 +160,7 @@ fn parse_address(text: &str) -> Result<String, String> {
 /// Reads the file of `--root`, `--cert` or `--key`.
 fn read_pem(path: Option<&Path>) -> Result<String, Error> {
     let path = path.expect("clap requires it with --manager");
-    read_bounded(path).map_err(|source| Error::File { path: path.to_owned(), source })
+    read_bounded(path).map_err(Error::at(path))
 }
 
 const COLUMNS: [Column; 7] = [
@@ -345,8 +345,7 @@ pub(crate) fn save(text: &str, file: &Path) -> Result<(), Error> {
     if file == Path::new("-") {
         return Ok(output::write(text)?);
     }
-    write_new(file, text.as_bytes())
-        .map_err(|source| Error::File { path: file.to_owned(), source })?;
+    write_new(file, text.as_bytes()).map_err(Error::at(file))?;
     output::note(format!("Written to {}. The file contains a private key.", file.display()));
     Ok(())
 }

@@ -149,12 +149,8 @@ fn cell(value: &Value) -> String {
 
 /// Converts `LastApplied` to `Last applied`.
 fn split_camel_case(name: &str) -> String {
-    let mut words = String::new();
-    for (index, letter) in name.char_indices() {
-        if index == 0 {
-            words.push(letter);
-            continue;
-        }
+    let mut words: String = name.chars().take(1).collect();
+    for letter in name.chars().skip(1) {
         if letter.is_uppercase() {
             words.push(' ');
         }

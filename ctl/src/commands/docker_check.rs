@@ -66,9 +66,12 @@ impl DockerCheck {
         }
         let is_refused = findings.iter().any(|finding| finding.verdict == Verdict::Refused);
         let rows = findings.into_iter().map(|finding| {
-            let kind = finding.kind.to_owned();
-            let verdict = finding.verdict.as_str().to_owned();
-            let values = [kind, finding.name, verdict, finding.details];
+            let values = [
+                finding.kind.to_owned(),
+                finding.name,
+                finding.verdict.to_string(),
+                finding.details,
+            ];
             row(&COLUMNS, values.map(Value::from))
         });
         print_rows(&COLUMNS, rows.collect(), self.format.as_ref())?;

@@ -84,16 +84,11 @@ impl Doctor {
                 _ => return Err(error),
             },
         };
-        match format {
-            Some(format) => {
-                let rows = findings.iter().map(to_row).collect();
-                print_rows(&COLUMNS, rows, Some(&format))?;
-            }
-            None => output::write(&page(
-                scope,
-                &findings,
-                output::terminal_width().unwrap_or(usize::MAX),
-            ))?,
+        if format.is_some() {
+            print_rows(&COLUMNS, findings.iter().map(to_row).collect(), format.as_ref())?;
+        } else {
+            let width = output::terminal_width().unwrap_or(usize::MAX);
+            output::write(&page(scope, &findings, width))?;
         }
         // The output already shows the errors, so an error only sets the exit code.
         let has_errors = findings.iter().any(|(_, finding)| finding.is_error);
@@ -105,10 +100,6 @@ impl Doctor {
 fn is_denied(socket: &Path) -> bool {
     let connected = std::os::unix::net::UnixStream::connect(socket);
     connected.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
-}
-
-fn hostname() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Checks this machine, which has no daemon.
@@ -146,7 +137,7 @@ async fn check_machine(state_dir: String, ports: Ports) -> Vec<Finding> {
 }
 
 fn with_hostname(findings: Vec<Finding>) -> Vec<NamedFinding> {
-    let hostname = hostname();
+    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     findings.into_iter().map(|finding| (Subject::Node(hostname.clone()), finding)).collect()
 }
 

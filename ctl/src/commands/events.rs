@@ -6,6 +6,7 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{Format, json, objects};
 use ctl_client::service_logs::fixed_width;
+use itertools::Itertools as _;
 use proto::convert::decode_event;
 use proto::events::WatchRequest;
 use serde_json::Value;
@@ -123,9 +124,8 @@ fn sentence_line(event: &Event) -> String {
 fn event_line(event: &Event) -> String {
     let time = fixed_width(event.time);
     let Event { kind, action, id, .. } = event;
-    let pairs: Vec<_> =
-        event.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let attributes = pairs.join(", ");
+    let attributes =
+        event.attributes.iter().map(|(name, value)| format!("{name}={value}")).join(", ");
     let space = if id.is_empty() { "" } else { " " };
     let line = format!("{time} {kind} {action}{space}{id} ({attributes})");
     types::escape::value(&line).into_owned()

@@ -10,6 +10,7 @@ use ctl_client::output::format::{
     row, shown,
 };
 use ctl_client::output::{self, change_plan, human};
+use itertools::Itertools as _;
 use proto::control::ListDeploymentsRequest;
 use proto::control::list_deployments_request::Of;
 use proto::events::WatchRequest;
@@ -76,10 +77,9 @@ impl HistoryFlags {
             return print_rows(&columns, rows, format);
         };
         let Some(view) = views.iter().find(|view| view.number == number) else {
-            let numbers: Vec<String> = views.iter().map(|view| view.number.to_string()).collect();
+            let numbers = views.iter().map(|view| view.number).join(", ");
             return Err(Error::Failed(format!(
-                "deployment {number} is not in the history: valid numbers are {}",
-                numbers.join(", ")
+                "deployment {number} is not in the history: valid numbers are {numbers}"
             )));
         };
         let mut changes = view.changes.clone();

@@ -6,6 +6,7 @@ use ctl_client::error::Error;
 use ctl_client::output::format::{Format, json};
 use ctl_client::output::object::{container as container_json, print_each};
 use ctl_local::{image, network, volume};
+use itertools::Itertools as _;
 use proto::control::GetTaskRequest;
 use serde_json::Value;
 use tonic::Code;
@@ -105,14 +106,10 @@ fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Err
     if found.len() < 2 {
         return Ok(found.pop().map(|(_, object)| object));
     }
-    let kind_names: Vec<String> = found
-        .iter()
-        .filter_map(|(kind, _)| kind.to_possible_value())
-        .map(|value| value.get_name().to_owned())
-        .collect();
+    let kinds = found.iter().filter_map(|(kind, _)| kind.to_possible_value());
     Err(Error::Failed(format!(
         "{key} is ambiguous, because several objects have this name: use --type with one of {}",
-        kind_names.join(", ")
+        kinds.map(|value| value.get_name().to_owned()).join(", ")
     )))
 }
 

@@ -12,6 +12,7 @@ use ctl_client::output::human::{self, count};
 use ctl_client::output::table::table;
 use ctl_client::output::{self, Screen};
 use dashboard::Backend as _;
+use itertools::Itertools as _;
 use report::{ServiceView, Snapshot};
 use types::route::Tls;
 use types::{Timestamp, escape};
@@ -89,9 +90,8 @@ impl Overview {
 /// `warning` is the reason why the snapshot may be outdated.
 fn page(swarm: &Snapshot, counters: &Counters, warning: Option<&str>, now: Timestamp) -> String {
     let problems = problem_lines(swarm);
-    let verdict =
-        if problems.is_empty() { "All is well".to_owned() } else { "Needs attention".to_owned() };
-    let headline = format!("{}: {}", warning.unwrap_or(&verdict), swarm.totals());
+    let verdict = if problems.is_empty() { "All is well" } else { "Needs attention" };
+    let headline = format!("{}: {}", warning.unwrap_or(verdict), swarm.totals());
     let mut summaries = vec![backups(swarm, now)];
     summaries.extend(certificates(swarm, now));
     let sections = [
@@ -102,7 +102,7 @@ fn page(swarm: &Snapshot, counters: &Counters, warning: Option<&str>, now: Times
         lines(&releases(swarm, counters, now)),
         lines(&summaries),
     ];
-    sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
+    sections.into_iter().filter(|section| !section.is_empty()).join("\n")
 }
 
 fn lines(lines: &[String]) -> String {
@@ -132,8 +132,8 @@ fn problem_lines(swarm: &Snapshot) -> Vec<String> {
     for problem in problems.iter().take(ROWS_MAX) {
         let finding = problem.finding;
         let level = if finding.is_error { "error" } else { "warning" };
-        let names: Vec<&str> = problem.subjects.iter().map(|subject| subject.name()).collect();
-        lines.push(format!("{level}: {}: {}", names.join(", "), finding.problem));
+        let names = problem.subjects.iter().map(|subject| subject.name()).join(", ");
+        lines.push(format!("{level}: {names}: {}", finding.problem));
         let consequences = problem.consequences.iter().take(ROWS_MAX);
         lines.extend(consequences.map(|(name, effect)| format!("  - {name}: {}", effect.problem)));
         lines.push(format!("  {}", finding.remedy));
@@ -143,10 +143,8 @@ fn problem_lines(swarm: &Snapshot) -> Vec<String> {
 }
 
 fn nodes(swarm: &Snapshot) -> String {
-    let mut task_counts = BTreeMap::<_, usize>::new();
-    for task in swarm.tasks.iter().filter(|task| swarm.is_running(task)) {
-        *task_counts.entry(task.node_id).or_default() += 1;
-    }
+    let running = swarm.tasks.iter().filter(|task| swarm.is_running(task));
+    let task_counts = running.counts_by(|task| task.node_id);
     let mut nodes = swarm.nodes_by_name();
     if nodes.len() > ROWS_MAX {
         nodes.sort_by_key(|view| view.is_ready());
@@ -216,15 +214,12 @@ fn releases(swarm: &Snapshot, counters: &Counters, now: Timestamp) -> Vec<String
 
 fn backups(swarm: &Snapshot, now: Timestamp) -> String {
     let records = || swarm.backups.iter().map(|backup| &backup.record);
-    let mut states = BTreeMap::<_, usize>::new();
-    for record in records() {
-        *states.entry(record.state().as_str()).or_default() += 1;
-    }
+    let states = records().counts_by(|record| record.state().as_str());
     if states.is_empty() {
         return "Backups: none; `swarmctl backup setup` enables them".to_owned();
     }
     let mut parts: Vec<String> =
-        states.iter().map(|(state, number)| format!("{number} {state}")).collect();
+        states.iter().sorted().map(|(state, number)| format!("{number} {state}")).collect();
     let oldest =
         records().filter(|record| record.has_snapshot()).map(|record| record.result.saved_at).min();
     parts.extend(

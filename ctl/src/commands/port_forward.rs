@@ -82,10 +82,7 @@ impl PortForward {
     /// port for the first address, and the others reuse its number.
     async fn listen(&self, ports: Ports) -> Result<Vec<Socket>, Error> {
         let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
-        let addresses = match &self.address[..] {
-            [] => &loopback[..],
-            addresses => addresses,
-        };
+        let addresses = if self.address.is_empty() { &loopback[..] } else { &self.address[..] };
         let mut attempts = 1;
         'attempt: loop {
             let mut port = ports.local;

@@ -161,15 +161,13 @@ fn belongs_to(status: &RouteStatus, specs: &[ServiceSpec]) -> bool {
     specs.iter().any(|spec| spec.name == status.service)
 }
 
-/// The routes of these services that use TLS but have no valid certificate. Unlike [`list`], this
-/// fails if the managers refuse the request.
+/// The routes of these services that use TLS but have no valid certificate.
 async fn without_certificate(
     connection: &Connection,
     specs: &[ServiceSpec],
     now: Timestamp,
 ) -> Result<Vec<RouteStatus>, Error> {
-    let listed = connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await?;
-    let mut routes = RouteList::try_from(listed)?.routes;
+    let mut routes = list(connection).await?.routes;
     routes.retain(|status| lacks_certificate(status, specs, now));
     Ok(routes)
 }

@@ -1,5 +1,6 @@
 //! `swarmctl service`: services of the swarm.
 
+mod choices;
 mod create;
 mod devices;
 mod dns;

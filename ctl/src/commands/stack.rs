@@ -6,11 +6,13 @@ mod builds;
 mod checkout;
 mod commit;
 mod config;
+mod copy;
 mod data;
 mod deploy;
 mod deployment;
 mod draft;
 mod ending;
+pub(crate) mod events;
 mod failure;
 mod files;
 mod history;
@@ -39,6 +41,8 @@ mod survey;
 mod switch;
 mod transfer;
 
+use std::collections::BTreeMap;
+
 pub(crate) use application::{DeployApplication, RollBackApplication};
 use clap::Subcommand;
 use ctl_client::connection::connect::{Connection, Host};
@@ -46,6 +50,7 @@ use ctl_client::error::Error;
 pub(crate) use data::DataReturn;
 use proto::control::{Filter, ListServicesRequest};
 use proto::convert::ServiceView;
+use types::ServiceSpec;
 use types::missing::{Missing, NameKind};
 use types::stack::STACK_LABEL;
 
@@ -55,8 +60,10 @@ use types::stack::STACK_LABEL;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Config(config::Config),
+    Copy(copy::CopyData),
     #[command(alias = "up", hide = true)]
     Deploy(deploy::Deploy),
+    Events(events::Events),
     History(history::History),
     Logs(logs::Logs),
     #[command(alias = "list")]
@@ -82,6 +89,19 @@ pub(crate) async fn all_services(
     stack: &str,
 ) -> Result<Vec<ServiceView>, Error> {
     matching_services(connection, stack, vec![]).await
+}
+
+/// The specs of the services of each stack.
+async fn specs_by_stack(
+    connection: &Connection,
+) -> Result<BTreeMap<String, Vec<ServiceSpec>>, Error> {
+    let mut stacks = BTreeMap::<_, Vec<_>>::new();
+    for view in connection.list_services().await? {
+        if let Some(stack) = view.service.spec.labels.get(STACK_LABEL).cloned() {
+            stacks.entry(stack).or_default().push(view.service.spec);
+        }
+    }
+    Ok(stacks)
 }
 
 async fn matching_services(

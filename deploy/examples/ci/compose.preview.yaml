@@ -4,7 +4,7 @@ services:
     deploy:
       replicas: 1
       labels:
-        swarm.route: ${HOST},port=8080,tls=${TLS:-auto},auth=secret:preview_users
+        swarm.route: ${COMPOSE_PROJECT_NAME}.${PREVIEW_DOMAIN},port=8080,tls=${TLS:-auto},auth=secret:preview_users
         swarm.update-steps: ""
 secrets:
   preview_users:

@@ -3,7 +3,8 @@
 # DEPLOY_CONTEXT has the content of the file that `swarmctl client create --role deployer` has written.
 #
 #   deploy.sh release STACK
-#   deploy.sh preview NUMBER    the stack pr-NUMBER at the host pr-NUMBER.$PREVIEW_DOMAIN, for $PREVIEW_USERS
+#   deploy.sh preview NUMBER    the stack pr-NUMBER at the host pr-NUMBER.$PREVIEW_DOMAIN, for $PREVIEW_USERS;
+#                               it expires two weeks after its last deployment
 #   deploy.sh remove NUMBER
 set -eu
 usage="usage: deploy.sh release STACK | preview NUMBER | remove NUMBER"
@@ -24,9 +25,8 @@ deploy() {
 case $action in
     release) deploy "$name" ;;
     preview)
-        export HOST="pr-$name.${PREVIEW_DOMAIN:?is not set}"
-        : "${PREVIEW_USERS:?is not set: it needs a line user:password}"
-        deploy -f compose.yaml -f compose.preview.yaml "pr-$name"
+        : "${PREVIEW_DOMAIN:?is not set}" "${PREVIEW_USERS:?is not set: it needs a line user:password}"
+        deploy --env preview --expires 14d "pr-$name"
         ;;
     remove) swarmctl --context "$context" stack rm --volumes "pr-$name" ;;
     *)

@@ -14,6 +14,7 @@ use transport::Tls;
 use transport::authorize::Caller;
 use types::deployer::Confinement;
 use types::image::Reference;
+use types::one_off::owning_stack;
 use types::risk::RiskKinds;
 use types::{Author, System, TraceContext, Version};
 
@@ -34,10 +35,14 @@ pub struct ControlApi {
     pub(crate) caller: Caller,
     /// Set if the caller is a deployer, see [`crate::deployer`].
     pub(crate) deployer: Option<Arc<Confinement>>,
+    /// Whether the request only reads, so that a deployer also sees the stacks that it may read.
+    pub(crate) only_reads: bool,
     /// The user for the audit log, see [`Self::on_behalf_of`].
     pub(crate) author: Option<Arc<Author>>,
     /// The commit for the deployments that the request begins.
     pub(crate) commit: Option<types::deployment::Commit>,
+    /// The other stack from which these deployments take their images or their data.
+    pub(crate) source: Option<String>,
     /// The risks that the request may add.
     pub(crate) accepted: RiskKinds,
     /// Whether the client may have dropped the addresses of published ports, as Docker's does.
@@ -85,8 +90,10 @@ impl ControlApi {
         Self {
             caller: Caller::Anyone,
             deployer: None,
+            only_reads: false,
             author: None,
             commit: None,
+            source: None,
             accepted: RiskKinds::default(),
             may_lack_port_addresses: false,
             events: EventLog::default(),
@@ -112,16 +119,14 @@ impl ControlApi {
     pub fn as_caller(&self, caller: Caller) -> Self {
         // A deployer has no stack until `on_behalf_of` has found its client.
         let deployer = (caller == Caller::Deployer).then(Arc::default);
-        Self { caller, deployer, ..self.clone() }
+        Self { caller, deployer, only_reads: false, ..self.clone() }
     }
 
     /// Sets the identity of this manager, which external CAs require, and the minimum validity of
     /// node certificates. Tests use a lower minimum.
     #[must_use]
-    pub fn with_identity(mut self, tls: Tls, cert_expiry_min: Duration) -> Self {
-        self.tls = Some(tls);
-        self.cert_expiry_min = cert_expiry_min;
-        self
+    pub fn with_identity(self, tls: Tls, cert_expiry_min: Duration) -> Self {
+        Self { tls: Some(tls), cert_expiry_min, ..self }
     }
 
     /// The API whose writes may add risks of these kinds.
@@ -137,36 +142,31 @@ impl ControlApi {
     }
 
     #[must_use]
-    pub fn with_events(mut self, events: EventLog) -> Self {
-        self.events = events;
-        self
+    pub fn with_events(self, events: EventLog) -> Self {
+        Self { events, ..self }
     }
 
     /// Sets the client that resolves the images of services.
     #[must_use]
-    pub fn with_registry(mut self, registry: Option<registry::Client>) -> Self {
-        self.registry = registry;
-        self
+    pub fn with_registry(self, registry: Option<registry::Client>) -> Self {
+        Self { registry: registry.map(registry::Client::remembering), ..self }
     }
 
     #[must_use]
-    pub fn with_internet(mut self, internet: Arc<dyn acme::Internet>) -> Self {
-        self.internet = internet;
-        self
+    pub fn with_internet(self, internet: Arc<dyn acme::Internet>) -> Self {
+        Self { internet, ..self }
     }
 
     /// Sets the lookup in this machine's image store, which has a new image before it is reported.
     #[must_use]
-    pub fn with_own_images(mut self, own_images: Option<OwnImages>) -> Self {
-        self.own_images = own_images;
-        self
+    pub fn with_own_images(self, own_images: Option<OwnImages>) -> Self {
+        Self { own_images, ..self }
     }
 
     /// Sets the clock and the random source, for simulations.
     #[must_use]
-    pub fn with_system(mut self, system: System) -> Self {
-        self.system = system;
-        self
+    pub fn with_system(self, system: System) -> Self {
+        Self { system, ..self }
     }
 
     /// Returns the join token, or an empty text if the caller may not see it.
@@ -186,11 +186,16 @@ impl ControlApi {
         self.state().version()
     }
 
-    /// The state as the caller may see it. For a deployer, it lacks the services of others.
+    /// The state as the caller may see it. For a deployer, it lacks the services of others,
+    /// unless it may read them and the request only reads.
     pub(crate) fn state(&self) -> Arc<State> {
         let state = self.store.state();
         let Some(deployer) = &self.deployer else { return state };
-        Arc::new(state.with_only_services(|service| deployer.owns(&service.spec.labels)))
+        Arc::new(state.with_only_services(|service| match owning_stack(&service.spec.labels) {
+            Some(stack) if self.check_masked(stack).is_err() => false,
+            Some(stack) if self.only_reads => deployer.may_read(stack),
+            _ => deployer.owns(&service.spec.labels),
+        }))
     }
 
     /// Commits a transaction. Each service in it is first marked with the OpenTelemetry trace of

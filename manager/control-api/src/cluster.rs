@@ -79,7 +79,13 @@ fn root_digest(pem: &str) -> Option<String> {
 
 impl ControlApi {
     pub fn cluster(&self) -> Result<ClusterView, Error> {
-        let cluster = self.stored_cluster()?;
+        let mut cluster = self.stored_cluster()?;
+        // The settings name secrets, registries and receivers, which are not those of a deployer.
+        if self.deployer.is_some() {
+            let shown = Arc::make_mut(&mut cluster);
+            shown.spec = ClusterSpec::default();
+            shown.notifications.failure.clear();
+        }
         let leader = self.membership.leader();
         let mut managers = self.membership.managers();
         // `false` sorts before `true`, so the leader comes first.

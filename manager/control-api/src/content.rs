@@ -11,6 +11,7 @@ mod vault;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use itertools::Itertools as _;
 use prost::Message as _;
 use seal::{Plain, StoreKey};
 use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
@@ -167,9 +168,7 @@ impl ControlApi {
         });
         let users_by_route = state.routes_with(id).map(|(_route, service)| service);
         let users = users_by_spec.chain(users_by_route);
-        let mut names: Vec<&str> = users.map(|service| service.spec.name.as_str()).collect();
-        names.sort_unstable();
-        names.dedup();
+        let names: BTreeSet<&str> = users.map(|service| service.spec.name.as_str()).collect();
         let kind = id.kind();
         let name = &content.spec.name;
         let noun = match names.len() {
@@ -177,7 +176,7 @@ impl ControlApi {
             1 => "service",
             _ => "services",
         };
-        let list = names.join(", ");
+        let list = names.iter().join(", ");
         Some(Error::Precondition(format!(
             "{kind} {name:?} is in use by the following {noun}: {list}"
         )))
@@ -196,10 +195,8 @@ impl ControlApi {
             return Err(Invalid::new("Spec", problem).into());
         }
         validate::labels("Labels", &update.spec.labels)?;
-        let selected_services = match &update.services {
-            Some(keys) => Some(find_users(&state, &stored, keys)?),
-            None => None,
-        };
+        let keys = update.services.as_ref();
+        let selected_services = keys.map(|keys| find_users(&state, &stored, keys)).transpose()?;
         Ok(CheckedUpdate { stored, selected_services })
     }
 

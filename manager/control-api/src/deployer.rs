@@ -23,7 +23,8 @@ use store::{Kind, State};
 use types::blocked::BLOCKED_LABEL;
 use types::deployer::{Confinement, MANAGERS};
 use types::image::{ImageName, Reference};
-use types::node::{Availability, NodeImage, NodeState};
+use types::node::{Availability, NodeDescription, NodeImage, NodeState};
+use types::one_off::owning_stack;
 use types::risk::Risk;
 use types::service::{ServiceMode, Spelling};
 use types::stack::STACK_LABEL;
@@ -36,6 +37,11 @@ pub(crate) use self::firewall::is_firewalled;
 pub(crate) use self::grants::{needs_managers, release_earlier};
 use crate::service::stack_services;
 use crate::{ContainerTarget, ControlApi, Error};
+
+/// The operations that also show the stacks that a deployer only reads. None changes anything,
+/// enters a container or returns data of a volume. `Watch` is that of events.
+pub(crate) const READING: &str = "GetService GetTask ListBackups ListDeployments ListFailingRoutes \
+    ListRoutes ListServices ListTasks ServiceLogs Watch WatchRequests WatchService WatchStack";
 
 /// Limits for all stacks of a deployer together.
 const TASKS_MAX: u64 = 100;
@@ -58,13 +64,49 @@ impl ControlApi {
     /// The error is the same whether or not the stack exists.
     pub(crate) fn check_own_stack(&self, name: &str) -> Result<(), Error> {
         let Some(deployer) = &self.deployer else { return Ok(()) };
-        // The store ignores the case of names, so `shop` could find the history of `Shop`.
-        let is_other = self.store.state().stack_by_name(name).is_some_and(|old| old.name != name);
-        if deployer.has_stack(name) && !is_other {
-            return Ok(());
+        if deployer.has_stack(name) && !self.has_namesake(name) {
+            return self.check_masked(name);
         }
-        let own = deployer.stacks.join(", ");
-        Err(Error::Precondition(format!("this deployer cannot use stack {name}: it has {own}")))
+        let own = if deployer.stacks.is_empty() { "none" } else { &deployer.stacks.join(", ") };
+        let advice = if deployer.may_read(name) { ", and only reads this one" } else { "" };
+        let problem = format!("this deployer cannot use stack {name}: it has {own}{advice}");
+        Err(Error::Precondition(problem))
+    }
+
+    /// Like [`Self::check_own_stack`], but also accepts the stacks that the caller only reads.
+    pub(crate) fn check_readable_stack(&self, name: &str) -> Result<(), Error> {
+        let Some(deployer) = &self.deployer else { return Ok(()) };
+        if deployer.may_read(name) && !self.has_namesake(name) {
+            return self.check_masked(name);
+        }
+        let problem = format!("this deployer cannot use stack {name} without --allow read={name}");
+        Err(Error::Precondition(problem))
+    }
+
+    /// Unmasked data is only for the keys that could copy it themselves.
+    pub(crate) fn check_masked(&self, name: &str) -> Result<(), Error> {
+        let state = self.store.state();
+        match self.deployer.as_ref().zip(state.unmasked_source(name)) {
+            Some((deployer, source)) if !deployer.has_stack(source) => Err(Error::Precondition(
+                format!("stack {name} is closed until its job has masked a copy: ask an operator"),
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The store ignores the case of names, so `shop` could find the history of `Shop`.
+    fn has_namesake(&self, name: &str) -> bool {
+        self.store.state().stack_by_name(name).is_some_and(|old| old.name != name)
+    }
+
+    /// A change does not find a service that the caller only reads. Returns the real reason then.
+    #[must_use]
+    pub fn explain(&self, error: Error) -> Error {
+        let (false, Error::NotFound { key, .. }) = (self.only_reads, &error) else { return error };
+        let state = Self { only_reads: true, ..self.clone() }.state();
+        let service = crate::key::service(&state, key).ok();
+        let stack = service.and_then(|service| owning_stack(&service.spec.labels));
+        stack.and_then(|stack| self.check_own_stack(stack).err()).unwrap_or(error)
     }
 
     /// Adds the settings that the services of a deployer must have, and checks its request.
@@ -347,6 +389,16 @@ pub(crate) fn visible_part(deployer: &Confinement, visible: &State, node: &Node)
         })
     };
     let mut node = node.clone();
+    // Only deployments and builds need the labels, platforms and sizes of machines.
+    if deployer.stacks.is_empty() {
+        node.spec.labels.clear();
+        node.description = node.description.map(|description| NodeDescription {
+            hostname: description.hostname,
+            engine_version: description.engine_version,
+            feature_level: description.feature_level,
+            ..NodeDescription::default()
+        });
+    }
     if let Some(description) = &mut node.description {
         description.images.retain_mut(|image| {
             image.names.retain(is_own_name);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use event_log::EventStream;
+use futures::StreamExt as _;
 use transport::authorize::{CallerIdentity, Origin};
 use types::{Author, EventQuery};
 
@@ -15,13 +16,25 @@ impl ControlApi {
     /// # Errors
     /// Fails if the first requested events were already deleted.
     pub fn watch_events(&self, query: EventQuery) -> Result<EventStream, Error> {
-        crate::watch_as(self.caller, query, |query| self.events.watch(query, self.system.now()))
-            .map_err(|deleted| Error::Precondition(deleted.to_string()))
+        let open = |query| self.events.watch(query, self.system.now());
+        let batches = crate::watch_as(self.caller, query, open)
+            .map_err(|deleted| Error::Precondition(deleted.to_string()))?;
+        if self.deployer.is_none() {
+            return Ok(batches);
+        }
+        let api = self.clone();
+        let confined = batches.filter_map(move |mut batch| {
+            let state = api.state();
+            batch.events.retain(|event| state.services().any(|service| event.concerns(service)));
+            std::future::ready((batch.missed > 0 || !batch.events.is_empty()).then_some(batch))
+        });
+        Ok(confined.boxed())
     }
 
     /// The API for the caller of a request. The audit log names this caller with each change.
     pub fn on_behalf_of(&self, origin: &Origin, operation: &str) -> Self {
         let mut api = self.as_caller(origin.peer.caller());
+        api.only_reads = crate::deployer::READING.split(' ').any(|name| name == operation);
         api.author = Some(Arc::new(self.author(origin, operation)));
         if let (Some(deployer), CallerIdentity::Client(client)) = (&mut api.deployer, &origin.peer)
             && let Ok(cluster) = self.stored_cluster()

@@ -7,6 +7,7 @@ use store::{Action, Object, State};
 use types::feature_level::{self, FEATURE_LEVEL, PREVIOUS_LEVEL};
 use types::node::NodeState;
 use types::route::TaskProtocol;
+use types::stack::Environment;
 use types::{Cluster, Node, NodeRole};
 
 use crate::{ControlApi, Error};
@@ -16,6 +17,7 @@ fn is_new(object: &Object) -> bool {
     if let Object::Service(service) = object {
         let routes = service.spec.routes();
         return service.is_turned_off
+            || service.spec.masks_copies()
             || service.spec.backup().is_some_and(|settings| settings.omits_log)
             || routes.iter().any(|route| {
                 route.exemptions.auth
@@ -23,8 +25,14 @@ fn is_new(object: &Object) -> bool {
                     || route.protocol == TaskProtocol::Https
             });
     }
+    if let Object::Stack(stack) = object {
+        return stack.environment != Environment::default()
+            || stack.deployment.as_ref().is_some_and(|present| present.source.is_some());
+    }
     let Object::Cluster(cluster) = object else { return false };
+    let mut keys = cluster.access.clients.values().filter_map(|client| client.confinement.as_ref());
     cluster.feature_level > PREVIOUS_LEVEL
+        || keys.any(|key| key.read_stacks().next().is_some())
         || cluster.backups.as_ref().is_some_and(|backups| backups.saves_all)
         || cluster.volume_moves.iter().any(|moving| moving.return_order().is_some())
 }

@@ -93,6 +93,7 @@ impl ControlApi {
             created_index: now.version.index,
             user: user.unwrap_or_default(),
             commit: self.commit.clone(),
+            source: self.source.clone(),
             ..Deployment::default()
         }
     }
@@ -101,6 +102,7 @@ impl ControlApi {
     /// the audit log, so it is empty for callers that may not read that.
     pub(crate) fn deployment_view(
         &self,
+        stack: Option<&str>,
         entry: &HistoryEntry,
         changes: ChangePlan,
     ) -> DeploymentView {
@@ -115,10 +117,11 @@ impl ControlApi {
             is_automatic: deployment.is_automatic,
             outcome: entry.outcome,
             is_rejected: entry.is_rejected,
-            changes: self.shown_changes(changes),
+            changes: self.shown_changes(stack, changes),
             trial: String::new(),
             commit: deployment.commit.clone(),
             returns_data: deployment.data.is_some(),
+            source: deployment.source.clone(),
         }
     }
 

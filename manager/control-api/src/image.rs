@@ -130,6 +130,7 @@ impl ControlApi {
             return Ok(None);
         }
         let logins = self.logins(&name, stored, options)?;
+        let client = &self.registry_for(&name, stored).unwrap_or_else(|| client.clone());
         let (failure, reason) = match self.query_unless_silent(client, &name, &logins).await {
             Some(Ok(resolved)) => {
                 self.record_lookup(&name, &resolved.digest, resolved.platforms.clone()).await?;
@@ -416,7 +417,7 @@ async fn resolve_with(
     name: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Resolved, registry::Error> {
-    let descriptor = client.resolve(name, credentials).await?;
+    let descriptor = Box::pin(client.resolve_unless_unmoved(name, credentials)).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
     let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string())?;
     let mut configuration = None;

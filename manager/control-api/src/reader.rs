@@ -1,41 +1,50 @@
 //! The results for a reader, which lack the values of variables and arguments. A deployer gets those
-//! of its own services, because it sends them back with each update.
+//! of its own services, because it sends them back with each update, but no others.
 
 use std::sync::Arc;
 
 use transport::authorize::Caller;
-use types::{ChangePlan, Task};
+use types::one_off::owning_stack;
+use types::{ChangePlan, Service, Task};
 
 use crate::{ControlApi, ServiceProgress, ServiceView};
 
 impl ControlApi {
-    fn hides_values(&self) -> bool {
-        self.caller == Caller::Reader
+    fn hides_values_of_stack(&self, stack: Option<&str>) -> bool {
+        match &self.deployer {
+            Some(deployer) => !stack.is_some_and(|stack| deployer.has_stack(stack)),
+            None => self.caller == Caller::Reader,
+        }
+    }
+
+    fn hides_values(&self, service: Option<&Arc<Service>>) -> bool {
+        let stack = service.and_then(|service| owning_stack(&service.spec.labels));
+        self.hides_values_of_stack(stack.map(String::as_str))
     }
 
     pub(crate) fn shown_service(&self, mut view: ServiceView) -> ServiceView {
-        if self.hides_values() {
+        if self.hides_values(Some(&view.service)) {
             Arc::make_mut(&mut view.service).hide_values();
         }
         view
     }
 
     pub(crate) fn shown_task(&self, mut task: Arc<Task>) -> Arc<Task> {
-        if self.hides_values() {
+        if self.hides_values(self.store.state().service(task.service_id)) {
             Arc::make_mut(&mut task).hide_values();
         }
         task
     }
 
-    pub(crate) fn shown_changes(&self, mut changes: ChangePlan) -> ChangePlan {
-        if self.hides_values() {
+    pub(crate) fn shown_changes(&self, stack: Option<&str>, mut changes: ChangePlan) -> ChangePlan {
+        if self.hides_values_of_stack(stack) {
             types::hidden::hide_values(&mut changes);
         }
         changes
     }
 
     pub(crate) fn shown_progress(&self, mut progress: ServiceProgress) -> ServiceProgress {
-        if self.hides_values() {
+        if self.hides_values(progress.service.as_ref().map(|view| &view.service)) {
             let state = self.store.state();
             for shown in &mut progress.tasks {
                 let task = state.task(shown.id);

@@ -70,7 +70,12 @@ impl ControlApi {
 
     /// The routes whose visitors get errors. `None` if there is no leader that can tell.
     pub async fn failing_routes(&self) -> Option<Vec<FailingRoute>> {
-        self.leader.failing_routes().await
+        let mut routes = self.leader.failing_routes().await?;
+        if self.deployer.is_some() {
+            let state = self.state();
+            routes.retain(|route| state.service(route.service).is_some());
+        }
+        Some(routes)
     }
 
     /// Repeats the failed certificate order of a host now, instead of after its delay.

@@ -54,6 +54,8 @@ pub struct ServiceView {
     /// Present if a deployer's task is on a manager or needs one, where it cannot start: the name of
     /// the client that lacks the grant, or empty if there is none.
     pub needs_managers: Option<String>,
+    /// Whether it does not run, because the copied data of its stack is not masked yet.
+    pub awaits_masking: bool,
 }
 
 /// Result of a service creation or update.
@@ -281,6 +283,7 @@ impl ServiceView {
             job: None,
             crashes: 0,
             needs_managers: None,
+            awaits_masking: state.awaits_masking(service),
         }
     }
 

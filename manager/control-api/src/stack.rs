@@ -15,6 +15,7 @@ mod data;
 mod defaults;
 mod deploy;
 mod draft;
+mod expiry;
 mod history;
 mod home;
 mod images;
@@ -22,6 +23,7 @@ mod inputs;
 mod moves;
 mod outdated;
 mod previous;
+mod promotion;
 mod restore;
 mod rules;
 mod saving;
@@ -35,6 +37,7 @@ mod unnamed;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use store::{Action, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
@@ -98,6 +101,10 @@ pub struct DeployStack {
     pub node: Option<String>,
     /// Ignored for a deployer, which cannot ask the nodes.
     pub survey: Survey,
+    /// The stack whose images the services get. A service whose image the files build has none.
+    pub images_from: Option<String>,
+    /// Replaces the time for which the stack stays after each deployment. Zero means forever.
+    pub lifetime: Option<Duration>,
 }
 
 /// Which images are pinned to the digest that their tag has now.
@@ -122,7 +129,10 @@ impl ControlApi {
             let problem = format!("{:.70?} must have 40 or 64 hexadecimal digits", invalid.hash);
             return Err(Invalid::new("Commit", problem).into());
         }
+        let source = request.images_from.clone();
+        let promotion = self.promote_images(&mut request, commit).await?;
         let builds = request.builds.clone();
+        let lifetime = expiry::prepare(&self.store.state(), &mut request)?;
         let takeover = self.confine_request(&mut request.spec)?;
         let name = request.spec.name.clone();
         let dry_run = request.dry_run;
@@ -131,7 +141,7 @@ impl ControlApi {
         let mut notes = std::mem::take(&mut request.notes);
         notes.truncate();
         let cluster_has_key = !self.stored_cluster()?.content_key.is_empty();
-        let mut inputs = Inputs::read(self, request).await?;
+        let mut inputs = Inputs::read(self, request, &promotion.images).await?;
         // The vault, which encrypts for the store, only has a key if the stack needs one.
         let needs_key = inputs.vault.key().is_ok();
         if !dry_run && !cluster_has_key && needs_key {
@@ -146,14 +156,16 @@ impl ControlApi {
             draft.accepted_risks.clone_from(&accepted_risks);
             draft.notes.clone_from(&notes);
             draft.new_builds.clone_from(&builds);
-            draft.changes.risks.clone_from(&takeover.risks);
+            draft.changes.risks = takeover.risks.iter().chain(&promotion.risk).cloned().collect();
+            expiry::plan(draft, lifetime);
             deploy::plan(draft, &inputs)?;
             saving.apply(draft, dry_run)
         };
-        let api = Self { commit, ..self.clone() };
+        let api = Self { commit: promotion.commit.clone(), source, ..self.clone() };
         let (plan, _ids) =
             api.change_stack(&name, dry_run, Recording::WithServices, fill_draft).await?;
-        let warnings = [inputs.warnings, takeover.warnings, plan.warnings].concat();
+        let warnings =
+            [inputs.warnings, promotion.warnings, takeover.warnings, plan.warnings].concat();
         Ok(ChangePlan { warnings, ..plan })
     }
 

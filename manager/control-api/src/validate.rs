@@ -89,6 +89,14 @@ fn check_each<I, T, E: Display>(
     Ok(())
 }
 
+/// Limits the length of a list. `items` is the plural noun for the message.
+fn check_count(field: &str, count: usize, items: &str, max: usize) -> Checked {
+    if count <= max {
+        return Ok(());
+    }
+    Err(Invalid::new(field, format!("{count} {items} exceed the limit of {max}")))
+}
+
 fn check_range(field: &str, number: impl Into<i128>, range: RangeInclusive<i128>) -> Checked {
     let value: i128 = number.into();
     if range.contains(&value) {

@@ -2,6 +2,7 @@
 //! forwards only after the leader has sent it a permission through its session.
 
 use proto::dispatcher as wire;
+use tokio::time::Instant;
 use tonic::Status;
 use types::id::RandomSource as _;
 use types::{ContainerRequest, NodeId};
@@ -56,6 +57,9 @@ impl Leadership {
             )));
         }
         let ContainerRequest { method, user, origin, .. } = request;
+        if method == "Build" {
+            *session.last_build.lock() = Some(Instant::now());
+        }
         tracing::debug!(user, origin, method, %node, %manager, "permitted request to a container");
         Ok(permission_id)
     }

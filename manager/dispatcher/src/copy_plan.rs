@@ -46,10 +46,12 @@ impl CopyPlan {
     /// the `overdue` copies has taken too long, so further nodes get these images.
     pub(crate) fn new(state: &State, previous: &Self, overdue: &BTreeSet<CopyKey>) -> Self {
         let mut plan = Self::default();
+        let bases = state.base_images();
+        let names = Vec::from_iter(state.images_without_registry().chain(&bases));
         let nodes = state.nodes().map(|node| &**node);
-        let mut all_holders = Holders::of_all(state.images_without_registry(), nodes);
+        let mut all_holders = Holders::of_all(names.iter().copied(), nodes);
         let mut candidates = Candidates::new(state);
-        for name in state.images_without_registry() {
+        for name in names {
             // Several specs can name one image. Removing its holders skips the repetitions.
             let Some((digest, holders)) =
                 name.digest().and_then(|digest| all_holders.remove_entry(digest))

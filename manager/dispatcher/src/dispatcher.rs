@@ -83,7 +83,7 @@ impl Dispatcher {
             // received an empty plan would release their copies for a moment.
             let mut copy_planner = CopyPlanner::default();
             copy_planner.plan(&leadership);
-            self.set_leadership(Some(leadership.clone()));
+            *self.leadership.lock() = Some(leadership.clone());
             loops.spawn(copy_planner.run(leadership.clone(), planner_watch));
             let leading = lead(&leadership, watch, &monitor);
             tokio::select! {
@@ -137,10 +137,6 @@ impl Dispatcher {
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
         self.leadership.lock().clone()
     }
-
-    fn set_leadership(&self, leadership: Option<Arc<Leadership>>) {
-        *self.leadership.lock() = leadership;
-    }
 }
 
 /// Ends a leadership when dropped, also by a panic. Agents would otherwise stay with a manager that
@@ -152,7 +148,7 @@ struct LeadershipGuard<'a> {
 
 impl Drop for LeadershipGuard<'_> {
     fn drop(&mut self) {
-        self.dispatcher.set_leadership(None);
+        *self.dispatcher.leadership.lock() = None;
         self.leadership.ended.cancel();
     }
 }
@@ -250,7 +246,7 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
                 // After a suspension of this manager, nodes that seem not to have responded may
                 // have a heartbeat waiting to be read.
                 if next_evaluation.elapsed() >= SUSPENSION_MIN {
-                    leadership.failure_detector().postpone(Instant::now());
+                    leadership.failure_detector.lock().postpone(Instant::now());
                 }
                 continue;
             }

@@ -114,13 +114,9 @@ impl Fetches {
 
     /// Cancels the calls and drops the results whose keys are not `wanted`.
     pub(crate) fn retain(&mut self, wanted: &BTreeSet<ContentKey>) {
-        self.calls.retain(|key, handle| {
-            let is_wanted = wanted.contains(key);
-            if !is_wanted {
-                handle.abort();
-            }
-            is_wanted
-        });
+        self.calls
+            .extract_if(.., |key, _| !wanted.contains(key))
+            .for_each(|(_, call)| call.abort());
         self.results.lock().retain(|key, _| wanted.contains(key));
     }
 }

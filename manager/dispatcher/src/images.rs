@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use proto::dispatcher as wire;
 use seal::SealKey;
@@ -11,9 +12,11 @@ use tokio::time::Instant;
 use types::access::RegistryLogin;
 use types::container_spec::MountKind;
 use types::image::Reference;
+use types::image_copies::{Holders, has_same_platform};
+use types::image_tag::TagOrigin;
 use types::login::{Login, LoginOwner};
 use types::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
-use types::{NodeId, NodeRole, Task, TaskId};
+use types::{Node, NodeId, NodeRole, Task, TaskId};
 
 use crate::image_sources::Source;
 use crate::image_use;
@@ -21,6 +24,9 @@ use crate::leadership::Leadership;
 
 /// Maximum number of other nodes that a node asks for signatures.
 const SIGNATURE_SOURCES_MAX: usize = 4;
+/// The time after the start of a build in which its worker may read images by their tags. The build
+/// may first wait for others.
+const BUILD_ACCESS: Duration = Duration::from_hours(1);
 
 impl Leadership {
     /// Answers a request that lists unused images to free disk space, reports an abandoned
@@ -50,6 +56,9 @@ impl Leadership {
             return Some(response);
         }
         let other_image = request.other_image.parse::<Reference>().ok();
+        if request.needs_tag {
+            return Some(self.tagged_image(&state, node, request).unwrap_or(response));
+        }
         let database = scheduler::logs::services_on(&state, node).find(|service| {
             let own = service.spec.task.container.image.reference();
             other_image.is_some() && own.map(|name| name.clone().with_default_tag()) == other_image
@@ -72,7 +81,7 @@ impl Leadership {
         };
         if request.is_abandoned {
             if let Some(digest) = image.digest() {
-                self.image_sources().forget_download(digest, node);
+                self.image_sources.lock().forget_download(digest, node);
             }
             return None;
         }
@@ -103,6 +112,40 @@ impl Leadership {
         Some(response)
     }
 
+    /// The image that a user has given the requested tag on a node of the same platform, and its sources.
+    /// A worker must not read the images of others at will, so it needs a build from a manager.
+    fn tagged_image(
+        &self,
+        state: &State,
+        id: NodeId,
+        request: &wire::ImageRequest,
+    ) -> Option<wire::ImageSource> {
+        let tag: Reference = request.other_image.parse().ok()?;
+        let node = state.node(id)?;
+        let last_build = *self.liveness().session(id)?.last_build.lock();
+        let may_read = node.spec.role == NodeRole::Manager
+            || last_build.is_some_and(|time| time.elapsed() < BUILD_ACCESS);
+        let known = state
+            .image_tag(&tag)
+            .filter(|known| may_read && known.origin != TagOrigin::Resolved)?;
+        let pinned = tag.with_digest(&known.digest).ok()?;
+        let alike =
+            state.nodes().map(|other| &**other).filter(|other| has_same_platform(other, node));
+        let with_image = Holders::of(&pinned, alike);
+        let others = with_image.nodes().filter(|other| other.id != id);
+        (!with_image.0.is_empty()).then(|| wire::ImageSource {
+            task_id: request.task_id.clone(),
+            image: pinned.canonical(),
+            holders: self.signature_sources(state, &known.digest, id),
+            // Only an image that was pulled can also come from its registry.
+            lost_on: others
+                .filter(|_| known.origin == TagOrigin::Local)
+                .map(Node::hostname)
+                .collect(),
+            ..wire::ImageSource::default()
+        })
+    }
+
     /// The hostnames of the nodes that had an image, including removed ones.
     fn former_holders(&self, state: &State, digest: &str) -> Vec<String> {
         let mut hostnames = self.copy_plan().hostnames.get(digest).cloned().unwrap_or_default();
@@ -131,7 +174,8 @@ impl Leadership {
         }
         loop {
             let now = Instant::now();
-            let selected = self.image_sources().select(digest, node, &failed, &holder_ids, now);
+            let selected =
+                self.image_sources.lock().select(digest, node, &failed, &holder_ids, now);
             let Source::Node(id) = selected else { return None };
             if let Some(addr) = self.permit_reader(state, id, digest, node) {
                 return Some(wire::ImageHolder { node_id: id.to_string(), addr });

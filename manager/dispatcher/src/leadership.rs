@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use types::cluster::ClusterSpec;
 use types::node::{NodeState, NodeStatus};
-use types::volume_move::VolumeMove;
+use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, System, Task};
 use volumes::Volumes;
 
@@ -73,13 +73,13 @@ pub(crate) struct Leadership {
     pub(crate) ended: CancellationToken,
     liveness: Mutex<Liveness<Arc<Mailbox>>>,
     /// Locks `liveness` through [`LeaderView`], so it is never locked while `liveness` is locked.
-    failure_detector: Mutex<FailureDetector>,
-    image_sources: Mutex<ImageSources>,
+    pub(crate) failure_detector: Mutex<FailureDetector>,
+    pub(crate) image_sources: Mutex<ImageSources>,
     /// Which nodes keep copies of the images that no registry has.
     copy_plan: Mutex<Arc<CopyPlan>>,
     /// The sessions on each network.
-    audiences: Mutex<Audiences>,
-    endpoint_records: Mutex<SharedRecords>,
+    pub(crate) audiences: Mutex<Audiences>,
+    pub(crate) endpoint_records: Mutex<SharedRecords>,
 }
 
 impl Leadership {
@@ -114,29 +114,12 @@ impl Leadership {
         self.liveness.lock()
     }
 
-    pub(crate) fn failure_detector(&self) -> MutexGuard<'_, FailureDetector> {
-        self.failure_detector.lock()
-    }
-
-    pub(crate) fn image_sources(&self) -> MutexGuard<'_, ImageSources> {
-        self.image_sources.lock()
-    }
-
     pub(crate) fn copy_plan(&self) -> Arc<CopyPlan> {
-        let plan = self.copy_plan.lock();
-        Arc::clone(&plan)
+        Arc::clone(&self.copy_plan.lock())
     }
 
     pub(crate) fn set_copy_plan(&self, plan: Arc<CopyPlan>) {
         *self.copy_plan.lock() = plan;
-    }
-
-    pub(crate) fn audiences(&self) -> MutexGuard<'_, Audiences> {
-        self.audiences.lock()
-    }
-
-    pub(crate) fn endpoint_records(&self) -> MutexGuard<'_, SharedRecords> {
-        self.endpoint_records.lock()
     }
 
     pub(crate) fn limits(&self) -> Limits {
@@ -313,7 +296,7 @@ impl Leadership {
     /// expires the ones that are down after the grace period. Returns when to evaluate again.
     pub(crate) fn evaluate_dead_peers(&self, state: &State, now: Instant) -> Option<Instant> {
         let nodes = LeaderView { leadership: self, state };
-        let detection = self.failure_detector().evaluate(now, &nodes);
+        let detection = self.failure_detector.lock().evaluate(now, &nodes);
         let limits = self.limits();
         let mut liveness = self.liveness();
         for node in &detection.to_probe {
@@ -353,7 +336,7 @@ impl Leadership {
             Recipients::Node(node) => self.liveness().session(*node).into_iter().for_each(mark),
             Recipients::All => self.liveness().sessions().for_each(mark),
             Recipients::OnNetworks(networks) => {
-                let audiences = self.audiences();
+                let audiences = self.audiences.lock();
                 networks.iter().flat_map(|network| audiences.of(*network)).for_each(mark);
             }
         }
@@ -386,10 +369,14 @@ impl Leadership {
         }
     }
 
-    /// Notifies the nodes that must still confirm a volume move (`pending`), or have just done so.
+    /// Notifies the nodes that must still confirm a volume move (`pending`), or have just done so,
+    /// and those whose trash has its files.
     fn mark_moves(&self, old: &[VolumeMove], new: &[VolumeMove]) {
-        for node in old.iter().chain(new).flat_map(|moving| &moving.pending) {
-            self.mark_notice_and_keys(*node);
+        for moving in old.iter().chain(new) {
+            let sender = moving.sender().filter(|_| moving.phase == MovePhase::Copying);
+            for node in moving.pending.iter().copied().chain(sender) {
+                self.mark_notice_and_keys(node);
+            }
         }
     }
 

@@ -66,6 +66,8 @@ impl Dirty {
 pub(crate) struct Mailbox {
     /// The boot of the machine in which the session was opened, if the daemon could read its ID.
     pub(crate) boot_id: Option<BootId>,
+    /// When a manager was last permitted to start a build on the node.
+    pub(crate) last_build: Mutex<Option<Instant>>,
     presence: Notify,
     dirty: Mutex<Dirty>,
     wake: Notify,
@@ -82,6 +84,7 @@ impl Mailbox {
     pub(crate) fn new(leadership: &CancellationToken) -> Self {
         Self {
             boot_id: None,
+            last_build: Mutex::default(),
             presence: Notify::new(),
             dirty: Mutex::default(),
             wake: Notify::new(),

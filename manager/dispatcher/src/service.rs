@@ -214,7 +214,7 @@ fn register(
     if let Some(old) = registered.superseded.take() {
         old.end(Status::aborted("the node opened a new session"));
     }
-    leadership.failure_detector().responded(node);
+    leadership.failure_detector.lock().responded(node);
     leadership.expiry_changed.notify_one();
     Ok(registered)
 }

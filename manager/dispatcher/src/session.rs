@@ -83,19 +83,15 @@ pub(crate) struct Session {
 }
 
 /// Reason for the end of a session.
+#[derive(derive_more::From)]
 enum End {
     /// The daemon of the node stops; with `leaving`, the node also leaves the swarm.
     Disconnected { leaving: bool },
     /// The stream has ended without a `Disconnect` message.
     ConnectionLost,
     /// The dispatcher ended the session.
+    #[from]
     Closed(Status),
-}
-
-impl From<Status> for End {
-    fn from(status: Status) -> Self {
-        Self::Closed(status)
-    }
 }
 
 impl Session {
@@ -175,9 +171,9 @@ impl Session {
         if may_return && self.leadership.liveness().session(self.node).is_none() {
             self.leadership.absences.begin(self.node, now);
         }
-        self.leadership.failure_detector().forget(self.node, self.number);
+        self.leadership.failure_detector.lock().forget(self.node, self.number);
         // Unsubscribes from the changes of all networks.
-        self.leadership.audiences().set(self.number, &self.mailbox, BTreeSet::new());
+        self.leadership.audiences.lock().set(self.number, &self.mailbox, BTreeSet::new());
         self.leadership.expiry_changed.notify_one();
         // A registration after a reboot waits for this.
         self.mailbox.end(Status::unavailable("the session has ended"));
@@ -346,7 +342,7 @@ impl Session {
         }
         if !stopping.is_empty() {
             let absences = self.leadership.absences.clone();
-            self.stops.hold(stopping, &self.leadership.audiences(), absences);
+            self.stops.hold(stopping, &self.leadership.audiences.lock(), absences);
         }
         tasks
     }
@@ -359,7 +355,7 @@ impl Session {
         let tasks = state.tasks_on_node(self.node).filter(|task| !task.is_local());
         let held: Vec<Task> =
             tasks.filter_map(|task| stops::before_recent_stop(task, &absences, now)).collect();
-        self.stops.hold(held.iter().collect(), &self.leadership.audiences(), absences);
+        self.stops.hold(held.iter().collect(), &self.leadership.audiences.lock(), absences);
         held
     }
 
@@ -375,14 +371,14 @@ impl Session {
     /// The caller must read the state again: earlier commits on a new network have set no marks.
     fn subscribe_to_networks(&self, state: &State) -> BTreeSet<NetworkId> {
         let networks = endpoints::networks_of_node(state, self.node);
-        self.leadership.audiences().set(self.number, &self.mailbox, networks.clone());
+        self.leadership.audiences.lock().set(self.number, &self.mailbox, networks.clone());
         networks
     }
 
     fn complete_endpoints(&mut self, state: &State) -> Vec<EncodedChange> {
         let networks = self.subscribe_to_networks(state);
         let latest_state = self.leadership.store.state();
-        let cache = &mut self.leadership.endpoint_records();
+        let cache = &mut self.leadership.endpoint_records.lock();
         self.endpoints.complete(&latest_state, self.node, &networks, cache)
     }
 
@@ -390,11 +386,11 @@ impl Session {
         if dirty.has_joined_or_left {
             let networks = self.subscribe_to_networks(state);
             let latest_state = self.leadership.store.state();
-            let cache = &mut self.leadership.endpoint_records();
+            let cache = &mut self.leadership.endpoint_records.lock();
             return self.endpoints.incremental(&latest_state, self.node, &networks, dirty, cache);
         }
         let networks = self.endpoints.own_networks().clone();
-        let cache = &mut self.leadership.endpoint_records();
+        let cache = &mut self.leadership.endpoint_records.lock();
         self.endpoints.incremental(state, self.node, &networks, dirty, cache)
     }
 
@@ -484,7 +480,7 @@ impl Session {
         if !is_current {
             return Err(Status::invalid_argument("session invalid").into());
         }
-        self.leadership.failure_detector().responded(self.node);
+        self.leadership.failure_detector.lock().responded(self.node);
         let ack = wire::HeartbeatAck { heartbeat_period: nanos(limits.heartbeat_period) };
         self.send(manager_message::Message::Heartbeat(ack)).await
     }
@@ -499,7 +495,7 @@ impl Session {
         let ids = parsed.map_err(|error| {
             Status::invalid_argument(format!("invalid ID of a dead peer: {error}"))
         })?;
-        self.leadership.failure_detector().report(self.node, self.number, ids);
+        self.leadership.failure_detector.lock().report(self.node, self.number, ids);
         self.leadership.expiry_changed.notify_one();
         Ok(())
     }

@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::logs as wire;
 use proto::logs::broker_message::Message;
 use store::State;
@@ -53,10 +53,7 @@ struct Publisher {
 }
 
 /// State shared by streams and subscriptions.
-#[derive(Debug, Default)]
-pub(crate) struct Hub {
-    state: Mutex<HubState>,
-}
+pub(crate) type Hub = Mutex<HubState>;
 
 /// State during one term as leader.
 #[derive(Debug, Default)]
@@ -67,12 +64,6 @@ pub(crate) struct HubState {
     last_id: u64,
     publishers: Publishers,
     subscribers: BTreeMap<u64, Subscriber>,
-}
-
-impl Hub {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.state.lock()
-    }
 }
 
 impl HubState {

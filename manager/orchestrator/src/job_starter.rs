@@ -52,27 +52,21 @@ impl Planner for JobStarter {
         for id in std::mem::take(&mut self.dirty) {
             self.due_at.remove(&id);
             let Some(service) = state.service(id) else { continue };
-            match decide(state, service, now) {
+            let action = match decide(state, service, now) {
                 Decision::Store(status) => {
                     let updated = Service { job_status: Some(status), ..Service::clone(service) };
-                    plan.transactions.push(vec![Action::Update(updated.into())]);
-                    // The job stays marked until the state shows that the run was stored.
-                    self.dirty.insert(id);
+                    Action::Update(updated.into())
                 }
-                Decision::Release => {
-                    plan.transactions.push(vec![Action::Update(released(service).into())]);
-                    self.dirty.insert(id);
+                Decision::Release => Action::Update(released(service).into()),
+                Decision::Remove => Action::Remove { id: ObjectId::Service(id), version: None },
+                Decision::Wait(next) => {
+                    self.due_at.extend(next.map(|at| (id, at)));
+                    continue;
                 }
-                Decision::Remove => {
-                    let removal = Action::Remove { id: ObjectId::Service(id), version: None };
-                    plan.transactions.push(vec![removal]);
-                    self.dirty.insert(id);
-                }
-                Decision::Wait(Some(next)) => {
-                    self.due_at.insert(id, next);
-                }
-                Decision::Wait(None) => {}
-            }
+            };
+            plan.transactions.push(vec![action]);
+            // The job stays marked until the state shows that the change was stored.
+            self.dirty.insert(id);
         }
         plan.wake_at = self.due_at.values().min().copied();
         plan

@@ -246,7 +246,10 @@ impl Orchestrator {
         plan: &mut ServicePlan<'_>,
     ) {
         let tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| &**task).collect();
-        if service.is_stopped || service.is_turned_off {
+        let awaits_masking = state.awaits_masking(service);
+        // Any change can end that wait, so the next one plans the service again.
+        plan.awaits_task |= awaits_masking;
+        if service.is_stopped || service.is_turned_off || awaits_masking {
             return stop_tasks(state, service, &tasks, plan);
         }
         let deployed = ServiceContext::new(state, service, &tasks, now);
@@ -407,6 +410,7 @@ fn try_supervise_slots(
         || service.is_changing()
         || service.is_stopped
         || service.is_turned_off
+        || state.is_unmasked(&service.spec)
         || service.stage() != Stage::Free
     {
         return false;

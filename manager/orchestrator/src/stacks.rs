@@ -1,5 +1,5 @@
 //! The stack reaper: a control loop that removes the networks of a stack when no task uses them,
-//! and the stored state of stacks that no longer exist.
+//! and the stored state of stacks that no longer exist. It also [opens](store::masking) masked stacks.
 
 use std::collections::BTreeSet;
 
@@ -90,6 +90,10 @@ fn clean_up(
         actions.push(remove(ObjectId::Stack(stack.id)));
     } else if still_used.len() < stack.leaving.len() {
         actions.push(Action::Update(Object::from(Stack { leaving: still_used, ..stack.clone() })));
+    } else if stack.environment.unmasked.is_some() && state.has_masked(&stack.name) {
+        let mut opened = stack.clone();
+        opened.environment.unmasked = None;
+        actions.push(Action::Update(opened.into()));
     }
     actions
 }
@@ -146,6 +150,7 @@ mod tests {
             leaving: vec![NETWORK],
             deployment: None,
             is_firewalled: true,
+            environment: types::stack::Environment::default(),
             sources: [].into(),
             home: types::stack::home::Home::default(),
             builds: vec![],

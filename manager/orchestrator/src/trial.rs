@@ -124,7 +124,7 @@ fn stop_on_failure(
         // A step only ends when all of its candidates run, which can no longer happen.
         let paused =
             status.with_state(UpdateState::Paused, Some(UpdateCause::TaskAbandoned(task.id)));
-        update::set_status(context, paused, plan);
+        plan.service = Some(context.service.clone().with_status(Some(paused)));
     }
     // A failure that has not rolled the trial back pauses it, and takes the candidates out of
     // service.

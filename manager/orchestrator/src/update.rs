@@ -380,13 +380,5 @@ fn report_waiting(
     }
 }
 
-pub(crate) fn set_status(
-    context: &ServiceContext<'_>,
-    status: UpdateStatus,
-    plan: &mut ServicePlan<'_>,
-) {
-    plan.service = Some(context.service.clone().with_status(Some(status)));
-}
-
 #[cfg(test)]
 mod tests;

@@ -32,11 +32,8 @@ impl WorkQueue {
 
     pub(crate) fn mark_slot(&mut self, service: ServiceId, key: SlotKey) {
         let scope = self.due.entry(service).or_insert_with(|| Scope::Slots(BTreeSet::new()));
-        match scope {
-            Scope::Slots(slots) => {
-                slots.insert(key);
-            }
-            Scope::Service => {}
+        if let Scope::Slots(slots) = scope {
+            slots.insert(key);
         }
     }
 

@@ -116,13 +116,9 @@ impl Core {
         peers: Peers,
     ) -> Result<Self, Error> {
         let config = config(options)?;
-        let damaged = |reason: String| Error::Corrupt {
-            dir: options.dir.clone(),
-            record: "log".to_owned(),
-            reason,
-        };
         let member_id = recovered.member_id;
-        let store = LogStore::new(recovered, wal).map_err(|error| damaged(error.to_string()))?;
+        let store = LogStore::new(recovered, wal)
+            .map_err(|error| Error::corrupt_log(&options.dir, error.to_string()))?;
         let adapter = StateMachineAdapter::new(
             state_machine,
             snapshots.clone(),

@@ -1,6 +1,6 @@
 //! Errors of this crate, and their representation in messages between members.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proto::raft as pb;
@@ -95,6 +95,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn corrupt_log(dir: &Path, reason: impl Into<String>) -> Self {
+        Self::Corrupt { dir: dir.to_owned(), record: "log".to_owned(), reason: reason.into() }
+    }
+
     /// Sets the duration in an error that reports one.
     pub(crate) fn with_waited(self, waited: Duration) -> Self {
         let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);

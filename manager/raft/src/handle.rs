@@ -290,11 +290,7 @@ pub(crate) fn interrupted(activity: &str, error: &tokio::task::JoinError) -> Str
 fn interrupted_open_error(options: &Options, error: &tokio::task::JoinError) -> Error {
     if error.is_panic() {
         // sled panics on some kinds of damage instead of returning an error.
-        return Error::Corrupt {
-            dir: options.dir.clone(),
-            record: "log".to_owned(),
-            reason: "the log library panicked".to_owned(),
-        };
+        return Error::corrupt_log(&options.dir, "the log library panicked");
     }
     Error::Failed { reason: interrupted("opening", error) }
 }

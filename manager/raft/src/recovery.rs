@@ -162,11 +162,7 @@ impl Files {
             .seal(record::PURGED, &last.encode_to_vec())
             .map_err(failed_to("write log in", &self.options.dir))?;
         // A large entry is stored in several records, its parts.
-        let part_counts = self.recovered.part_counts.iter();
-        let mut ops: Vec<Op> = part_counts
-            .flat_map(|(index, parts)| (0..*parts).map(|part| record::entry_name(*index, part)))
-            .map(Op::Delete)
-            .collect();
+        let mut ops: Vec<Op> = log::wal::deletions(&self.recovered.part_counts).collect();
         ops.push(Op::Put(record::PURGED.to_vec(), purged));
         Ok(ops)
     }

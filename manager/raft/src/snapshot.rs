@@ -82,12 +82,7 @@ impl SnapshotFile {
     /// Opens the snapshot in `dir`, if there is one, and removes an unfinished one.
     pub(crate) fn open(dir: &Path, keyring: Keyring) -> Result<Self, Error> {
         let temporary = dir.join(TEMPORARY_FILE);
-        match std::fs::remove_file(&temporary) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed_to("remove", &temporary)(error).into());
-            }
-            Ok(()) | Err(_) => {}
-        }
+        files::remove(&temporary).map_err(failed_to("remove", &temporary))?;
         Self::load(dir.to_owned(), None, keyring)
     }
 

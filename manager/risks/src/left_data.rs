@@ -8,7 +8,6 @@ mod copies;
 mod past;
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use types::container_spec::plain_path;
 use types::risk::RiskKind::LeftData;
@@ -26,6 +25,8 @@ use crate::row::{Past, Row, has_data};
 use crate::{Ending, Table, Tables, abbreviated, admits, task_count};
 
 /// The data that a risk names.
+#[derive(derive_more::Display)]
+#[display("{}", abbreviated(copies))]
 struct Data {
     /// Such as `volume db on node n1`, for each copy.
     copies: Vec<String>,
@@ -67,12 +68,6 @@ impl Data {
 
     fn risk(self, kind: RiskKind, row: &Row<'_>, problem: String, remedy: &str) -> Risk {
         Risk { nodes: self.nodes, ..row.risk(kind, problem, remedy) }
-    }
-}
-
-impl fmt::Display for Data {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&abbreviated(&self.copies))
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use store::{State, VolumeKey};
 use types::container_spec::{Mount, MountKind, clean_path};
@@ -15,6 +14,9 @@ use types::{Node, NodeId, Service, Task, TaskId};
 use crate::admits;
 
 /// One mount of a service. The columns that need all nodes are filled on first use.
+/// It is shown as `volume db` or `bind mount /srv/db`.
+#[derive(derive_more::Display)]
+#[display("{} {}", if self.is_bind() { "bind mount" } else { "volume" }, mount.source)]
 pub(crate) struct Row<'s> {
     state: &'s State,
     pub(crate) service: &'s Service,
@@ -29,6 +31,9 @@ pub(crate) struct Row<'s> {
 }
 
 /// A volume or a path that a node has, with the leader's notes of its last use.
+/// It is shown as `volume db on node n1`.
+#[derive(derive_more::Display)]
+#[display("{} {source} on node {}", self.noun(), node.hostname())]
 pub(crate) struct Past<'s> {
     pub(crate) node: &'s Node,
     pub(crate) source: &'s str,
@@ -140,15 +145,11 @@ impl<'s> Row<'s> {
     }
 }
 
-/// Such as `volume db` or `bind mount /srv/db`.
-impl fmt::Display for Row<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let noun = if self.is_bind() { "bind mount" } else { "volume" };
-        write!(f, "{noun} {}", self.mount.source)
-    }
-}
-
 impl<'s> Past<'s> {
+    fn noun(&self) -> &'static str {
+        if self.volume.is_some() { "volume" } else { "bind mount" }
+    }
+
     /// The wanted volumes, or paths, of the nodes that have this key.
     pub(crate) fn find(
         state: &'s State,
@@ -203,14 +204,6 @@ impl<'s> Past<'s> {
             Some(volume) => volume.slots.iter().map(|slot| slot.service.as_str()).collect(),
             None => self.layouts.iter().map(|layout| layout.service.as_str()).collect(),
         }
-    }
-}
-
-/// Such as `volume db on node n1`.
-impl fmt::Display for Past<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let noun = if self.volume.is_some() { "volume" } else { "bind mount" };
-        write!(f, "{noun} {} on node {}", self.source, self.node.hostname())
     }
 }
 

@@ -220,7 +220,7 @@ fn order(state: &State, backups: &Backups, subject: Subject, node: NodeId) -> Op
     Some(BackupOrder {
         task,
         record: record.clone(),
-        settings: state.schedule_of(spec)?,
+        settings: state.schedule_of(spec).filter(|_| !state.is_unmasked(spec))?,
         command: spec.labels.get(BACKUP_COMMAND).cloned().unwrap_or_default(),
         volumes,
         generation: created_secs.max(record.result.generation.saturating_add(has_moved.into())),

@@ -91,7 +91,9 @@ fn has_log(
 pub(crate) fn advance(state: &State, record: &mut BackupRecord, now: Timestamp) {
     let service = record.subject.service.and_then(|id| state.service(id));
     let running = service.zip(running_task(state, record.subject));
-    if let Some((service, task)) = running {
+    if service.is_some_and(|service| state.is_unmasked(&service.spec)) {
+        record.log = None;
+    } else if let Some((service, task)) = running {
         match state.schedule_of(&service.spec).and_then(|own| has_log(state, service, task, own)) {
             Some(true) => select_receiver(state, record.log.get_or_insert_default(), task),
             Some(false) => record.log = None,

@@ -47,7 +47,9 @@ impl State {
             service.update_state(),
             Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused)
         );
-        if service.spec.depends_on.is_empty() {
+        if self.awaits_masking(service) {
+            return Some("waiting until the copied data is masked".to_owned());
+        } else if service.spec.depends_on.is_empty() {
             return None;
         } else if is_rolling_back {
             let awaited = self.rollback_before(service)?;

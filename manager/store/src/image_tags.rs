@@ -47,6 +47,19 @@ impl State {
         self.image_tags.get(&key_of(name)?)
     }
 
+    /// The images, as `REPOSITORY@DIGEST`, that stacks are built from and that no registry has. No
+    /// service needs to run them, but the next build needs them.
+    #[must_use]
+    pub fn base_images(&self) -> BTreeSet<Reference> {
+        let builds = self.stacks().flat_map(|stack| &stack.builds);
+        let pinned = builds.flat_map(|build| &build.bases).filter_map(|base| {
+            let name = base.name.parse::<Reference>().ok()?.without_digest().with_default_tag();
+            let known = self.image_tag(&name).filter(|known| known.origin == TagOrigin::Local)?;
+            name.with_digest(&known.digest).ok()
+        });
+        pinned.collect()
+    }
+
     /// Updates the table after a write. The history of a service must not contain that write yet.
     pub(crate) fn record_image_tags(&mut self, old: Option<&Object>, new: &Object, now: Timestamp) {
         match (old, new) {

@@ -20,6 +20,7 @@ mod exposure;
 mod history;
 mod image_tags;
 mod logins;
+pub mod masking;
 mod move_images;
 mod named;
 mod object;

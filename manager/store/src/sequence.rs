@@ -10,7 +10,6 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use types::dependency::DependencyCondition;
 use types::deployment::{Moment, Outcome, Stage, Working};
@@ -20,23 +19,13 @@ use types::{Service, Timestamp};
 use crate::State;
 
 /// The reason why a service does not have its turn.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
 pub enum Obstacle<'s> {
     /// Work that is still in progress, such as `waiting for db to be healthy`.
     Pending(String),
     /// The deployment of this dependency has failed.
+    #[display("waiting for {}, which has failed", _0.spec.name)]
     Failed(&'s Service),
-}
-
-impl fmt::Display for Obstacle<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Pending(reason) => f.write_str(reason),
-            Self::Failed(service) => {
-                write!(f, "waiting for {}, which has failed", service.spec.name)
-            }
-        }
-    }
 }
 
 impl State {

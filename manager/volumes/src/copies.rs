@@ -184,15 +184,24 @@ impl<'s> Volumes<'s> {
     /// The node that now has the volume of a task. The search begins at the node of the task, and
     /// follows each move that has switched the valid copy from there to another node.
     pub(crate) fn follow_moves(&self, task: &Task, name: &str) -> Option<NodeId> {
+        self.follow(task, |moving| moving.volumes.contains(name))
+    }
+
+    /// Like [`Self::follow_moves`], for any data that a move `takes`.
+    pub(crate) fn follow(
+        &self,
+        task: &Task,
+        takes: impl Fn(&VolumeMove) -> bool,
+    ) -> Option<NodeId> {
         let mut node = task.node_id?;
         let mut has_moved = false;
         // Each move lists the tasks that used the volume on its source, so only the first one of a
         // chain lists this task. A task that it does not list started after the move, and has
         // created another volume with the same name.
         for moving in self.state.volume_moves() {
-            let takes_volume = moving.from == node && moving.volumes.contains(name);
             if moving.phase == MovePhase::Switched
-                && takes_volume
+                && moving.from == node
+                && takes(moving)
                 && (has_moved || moving.tasks.contains(&task.id))
             {
                 node = moving.to;

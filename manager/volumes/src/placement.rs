@@ -56,13 +56,7 @@ impl Volumes<'_> {
             by_data.into_iter().chain(self.saved_path_placement(task)).reduce(Placement::and);
         for node in self.open_moves().iter().flat_map(|moving| [moving.from, moving.to]) {
             if let Some(obstacle) = self.path_restore_on(node, task) {
-                let allowed = found.get_or_insert_with(|| Placement {
-                    nodes: self.state.nodes().map(|node| node.id).collect(),
-                    ..Placement::default()
-                });
-                if allowed.nodes.remove(&node) {
-                    allowed.obstacle = Some(obstacle);
-                }
+                self.exclude(&mut found, node, obstacle);
             }
         }
         found
@@ -86,16 +80,20 @@ impl Volumes<'_> {
         // A missing copy also keeps away the tasks of other slots, which would create an empty one.
         for node in self.state.nodes() {
             if let Some(obstacle) = self.obstacle_on(node, task) {
-                let allowed = found.get_or_insert_with(|| Placement {
-                    nodes: self.state.nodes().map(|node| node.id).collect(),
-                    ..Placement::default()
-                });
-                if allowed.nodes.remove(&node.id) {
-                    allowed.obstacle = Some(obstacle);
-                }
+                self.exclude(&mut found, node.id, obstacle);
             }
         }
         found
+    }
+
+    fn exclude(&self, placement: &mut Option<Placement>, node: NodeId, obstacle: Obstacle) {
+        let allowed = placement.get_or_insert_with(|| Placement {
+            nodes: self.state.nodes().map(|node| node.id).collect(),
+            ..Placement::default()
+        });
+        if allowed.nodes.remove(&node) {
+            allowed.obstacle = Some(obstacle);
+        }
     }
 
     fn place(&self, claim: &Claim<'_>) -> Result<Option<Placement>, Obstacle> {

@@ -49,19 +49,9 @@ impl<'s> Volumes<'s> {
 
     /// Like `follow_moves`, for a path.
     fn follow_restores(&self, task: &Task, path: &str) -> Option<NodeId> {
-        let mut node = task.node_id?;
-        let mut has_moved = false;
-        for moving in self.state.volume_moves() {
-            if moving.phase == MovePhase::Switched
-                && moving.from == node
-                && moving.replaced_paths().any(|restored| Path::new(path).starts_with(restored))
-                && (has_moved || moving.tasks.contains(&task.id))
-            {
-                node = moving.to;
-                has_moved = true;
-            }
-        }
-        Some(node)
+        self.follow(task, |moving| {
+            moving.replaced_paths().any(|restored| Path::new(path).starts_with(restored))
+        })
     }
 
     /// The node that replaces `node` for the bind mounts of a task. That needs the restore of all paths

@@ -21,7 +21,8 @@ enums! {
 crate::same_variants! {
     RiskKind = control::RiskKind {
         SecondWriter, LeftData, UnkeptData, SplitVolume, Ended, Undone, UnknownLabel, NoNode,
-        AddedLimit, Unprotected, Leftover, PrivateFile, OtherVersion, OtherProject, Unsaved, Other
+        AddedLimit, Unprotected, Leftover, PrivateFile, OtherVersion, OtherProject, Unsaved, Unmasked,
+        OtherCommit, Other
     }
 }
 

@@ -25,15 +25,15 @@ enums! {
 messages! {
     required Deployment = objects::Deployment {
         number, created_at, user, restores, is_automatic, replaced, changes, rejects, created_index,
-        commit, data, saving,
+        commit, data, saving, source,
     }
     required Saving = objects::Saving { is_release, copies }
     required ReturnOrder = objects::ReturnOrder {
-        stack, attempt, present, target, author, deployer, copies,
+        stack, attempt, present, target, author, deployer, copies, source,
     }
     required DataReturn = objects::DataReturn { target, volumes }
     required ReturnedVolume = objects::ReturnedVolume {
-        name, saved_at, source, service, slot; node = node_id
+        name, saved_at, source, service, slot, original; node = node_id
     }
     required DataRollback = control::RollbackStackDataResponse {
         plan, progress, attempt, present, data, recorded, suitable, written, volumes,
@@ -49,7 +49,7 @@ messages! {
     }
     required DeploymentView = control::DeploymentView {
         number, created_at, user, restores, is_automatic, outcome, changes, trial, is_rejected,
-        commit, returns_data,
+        commit, returns_data, source,
     }
 }
 

@@ -13,11 +13,12 @@ use types::network::NetworkTarget;
 use types::node::KeyDigest;
 use types::resources::GenericResources;
 use types::route::Route;
+use types::service::Spelling;
 use types::text::{Text, Value};
 use types::trial::Match;
 use types::{
-    CertificateId, ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretBytes, SecretId,
-    ServiceId, StackId, TaskId, TaskState, Timestamp, TraceContext, Version,
+    CertificateId, ClientId, ClusterId, ConfigId, EventKind, NetworkId, NodeId, SecretBytes,
+    SecretId, ServiceId, StackId, TaskId, TaskState, Timestamp, TraceContext, Version,
 };
 
 use super::ConvertError;
@@ -97,7 +98,7 @@ macro_rules! parsed_texts {
 }
 parsed_texts! {
     CertificateId, ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretId, ServiceId, StackId,
-    TaskId, Route, Match, IpAddr, IpNet, ExternalCaProtocol,
+    TaskId, Route, Match, IpAddr, IpNet, ExternalCaProtocol, EventKind,
 }
 
 /// Types that are sent as text, and decoded through `TryFrom<String>`.
@@ -155,14 +156,25 @@ impl Field<u64> for Duration {
     }
 }
 
-impl Field<u64> for Timestamp {
-    fn encode(&self) -> u64 {
-        self.0
-    }
+/// Tuple structs that are sent like their only field.
+macro_rules! wrappers {
+    ($($type:ident: $wire:ty),+ $(,)?) => {$(
+        impl Field<$wire> for $type {
+            fn encode(&self) -> $wire {
+                self.0.encode()
+            }
 
-    fn decode(wire: u64) -> Result<Self, ConvertError> {
-        Ok(Self(wire))
-    }
+            fn decode(wire: $wire) -> Result<Self, ConvertError> {
+                Field::decode(wire).map(Self)
+            }
+        }
+    )+};
+}
+
+wrappers! {
+    Timestamp: u64, KeyDigest: Vec<u8>, GenericResources: BTreeMap<String, u64>,
+    // The form in which a client of Docker's API wrote the spec, so that it reads back the same.
+    Spelling: String,
 }
 
 impl Field<u64> for Version {
@@ -219,26 +231,6 @@ impl Field<Vec<u8>> for [u8; 32] {
         let length = wire.len();
         wire.try_into()
             .map_err(|_| ConvertError::unnamed(format!("has {length} bytes instead of 32")))
-    }
-}
-
-impl Field<Vec<u8>> for KeyDigest {
-    fn encode(&self) -> Vec<u8> {
-        self.0.encode()
-    }
-
-    fn decode(wire: Vec<u8>) -> Result<Self, ConvertError> {
-        Field::decode(wire).map(Self)
-    }
-}
-
-impl Field<BTreeMap<String, u64>> for GenericResources {
-    fn encode(&self) -> BTreeMap<String, u64> {
-        self.0.clone()
-    }
-
-    fn decode(wire: BTreeMap<String, u64>) -> Result<Self, ConvertError> {
-        Ok(Self(wire))
     }
 }
 

@@ -7,7 +7,7 @@ use types::dependency::{Dependency, DependencyCondition};
 use types::login::ServiceLogins;
 use types::rebalance::{Rebalancing, TaskMove};
 use types::schedule::{Overlap, Series};
-use types::service::{JobIteration, JobStatus, ServiceMode, Spelling};
+use types::service::{JobIteration, JobStatus, ServiceMode};
 use types::trial::{Trial, TrialState};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
 use types::{Schedule, Service, ServiceSpec};
@@ -69,17 +69,6 @@ impl Field<BTreeMap<String, Vec<u8>>> for ServiceLogins {
 
     fn decode(by_registry: BTreeMap<String, Vec<u8>>) -> Result<Self, ConvertError> {
         Field::decode(by_registry).map(Self::from_stored)
-    }
-}
-
-/// The form in which a client of Docker's API wrote the spec, so that it reads back the same.
-impl Field<String> for Spelling {
-    fn encode(&self) -> String {
-        self.0.clone()
-    }
-
-    fn decode(wire: String) -> Result<Self, ConvertError> {
-        Ok(Self(wire))
     }
 }
 

@@ -3,8 +3,8 @@
 use types::stack::builds::{BaseImage, BuildRecord};
 use types::stack::home::{FoundPath, FoundPaths, Home, Survey};
 use types::stack::{
-    ComposeOptions, FileNotes, Rules, ServiceCredentials, Stack, StackContent, StackObjects,
-    StackSpec,
+    ComposeOptions, Environment, FileNotes, Rules, ServiceCredentials, Stack, StackContent,
+    StackObjects, StackSpec,
 };
 use types::{ConfigSpec, SecretBytes, SecretSpec};
 
@@ -25,7 +25,9 @@ messages! {
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack {
         id, meta, name, previous, leaving, deployment, is_firewalled, sources, notes, builds, home,
+        environment,
     }
+    omitted Environment = objects::StackEnvironment { unmasked, masking_digest, lifetime, expires_at }
     omitted Home = objects::StackHome { node, readers, since, move_id }
     omitted Survey = objects::PathSurvey { paths, answers, silent_nodes, docker_nodes }
     default FoundPaths = objects::FoundPaths { paths }

@@ -43,6 +43,8 @@ pub struct ServiceView {
     /// Present if a deployer's task is on a manager or needs one, where it cannot start: the name of
     /// the client that lacks the grant, or empty if there is none.
     pub needs_managers: Option<String>,
+    /// Whether it does not run, because the copied data of its stack is not masked yet.
+    pub awaits_masking: bool,
 }
 
 impl TryFrom<control::ServiceView> for ServiceView {
@@ -57,6 +59,7 @@ impl TryFrom<control::ServiceView> for ServiceView {
             job: view.job,
             crashes: view.crashes,
             needs_managers: view.needs_managers,
+            awaits_masking: view.awaits_masking,
         })
     }
 }

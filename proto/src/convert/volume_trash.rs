@@ -9,8 +9,19 @@ use types::volume_trash::{
 };
 
 use super::ConvertError;
+use super::message::plain_messages;
 use crate::daemon::restore_from_trash_request::Mode;
 use crate::daemon::{self, trash_entry::Reason};
+
+crate::same_variants! {
+    TrashReason = Reason {
+        Removed, ReplacedByImport, ReplacedByRestore, ReplacedByRollback, Saved, Unknown,
+    }
+}
+
+plain_messages! {
+    PresentVolume = daemon::PresentVolume { name, stack, is_in_use, has_local_user, is_owned }
+}
 
 impl From<&SavedCopy> for daemon::SavedCopy {
     fn from(saved: &SavedCopy) -> Self {
@@ -38,19 +49,11 @@ impl From<daemon::SavedCopy> for SavedCopy {
 
 impl From<&TrashEntry> for daemon::TrashEntry {
     fn from(entry: &TrashEntry) -> Self {
-        let reason = match entry.reason {
-            TrashReason::Removed => Reason::Removed,
-            TrashReason::ReplacedByImport => Reason::ReplacedByImport,
-            TrashReason::ReplacedByRestore => Reason::ReplacedByRestore,
-            TrashReason::ReplacedByRollback => Reason::ReplacedByRollback,
-            TrashReason::Saved => Reason::Saved,
-            TrashReason::Unknown => Reason::Unknown,
-        };
         Self {
             id: entry.id.clone(),
             volume: entry.volume.clone(),
             stack: entry.stack.clone(),
-            reason: reason.into(),
+            reason: Reason::from(entry.reason).into(),
             task: entry.task.clone(),
             saved: entry.saved.as_ref().map(Into::into),
             created_at: entry.created_at.0,
@@ -62,14 +65,7 @@ impl From<&TrashEntry> for daemon::TrashEntry {
 
 impl From<daemon::TrashEntry> for TrashEntry {
     fn from(message: daemon::TrashEntry) -> Self {
-        let reason = match message.reason() {
-            Reason::Removed => TrashReason::Removed,
-            Reason::ReplacedByImport => TrashReason::ReplacedByImport,
-            Reason::ReplacedByRestore => TrashReason::ReplacedByRestore,
-            Reason::ReplacedByRollback => TrashReason::ReplacedByRollback,
-            Reason::Saved => TrashReason::Saved,
-            Reason::Unknown => TrashReason::Unknown,
-        };
+        let reason = message.reason().into();
         Self {
             id: message.id,
             volume: message.volume,
@@ -86,32 +82,18 @@ impl From<daemon::TrashEntry> for TrashEntry {
 
 impl From<TrashListing> for daemon::ListTrashResponse {
     fn from(listing: TrashListing) -> Self {
-        let encode = |volume: PresentVolume| daemon::PresentVolume {
-            name: volume.name,
-            stack: volume.stack,
-            is_in_use: volume.is_in_use,
-            has_local_user: volume.has_local_user,
-            is_owned: volume.is_owned,
-        };
         Self {
             entries: listing.entries.iter().map(Into::into).collect(),
-            volumes: listing.volumes.into_iter().map(encode).collect(),
+            volumes: listing.volumes.iter().map(Into::into).collect(),
         }
     }
 }
 
 impl From<daemon::ListTrashResponse> for TrashListing {
     fn from(response: daemon::ListTrashResponse) -> Self {
-        let decode = |volume: daemon::PresentVolume| PresentVolume {
-            name: volume.name,
-            stack: volume.stack,
-            is_in_use: volume.is_in_use,
-            has_local_user: volume.has_local_user,
-            is_owned: volume.is_owned,
-        };
         Self {
             entries: response.entries.into_iter().map(Into::into).collect(),
-            volumes: response.volumes.into_iter().map(decode).collect(),
+            volumes: response.volumes.into_iter().map(Into::into).collect(),
         }
     }
 }

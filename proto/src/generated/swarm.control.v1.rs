@@ -669,6 +669,9 @@ pub struct ServiceView {
     /// client that lacks the grant, or empty if there is none. Absent in progress reports.
     #[prost(string, optional, tag = "7")]
     pub needs_managers: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether it does not run, because the copied data of its stack is not masked yet.
+    #[prost(bool, tag = "8")]
+    pub awaits_masking: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobView {
@@ -1151,6 +1154,12 @@ pub struct DeployStackRequest {
     /// Ignored for a deployer.
     #[prost(message, optional, tag = "61")]
     pub survey: ::core::option::Option<super::super::objects::v1::PathSurvey>,
+    /// The stack whose images the services get. A service whose image the files build has an empty one.
+    #[prost(string, optional, tag = "12")]
+    pub images_from: ::core::option::Option<::prost::alloc::string::String>,
+    /// Replaces the nanoseconds for which the stack stays after each deployment. Zero means forever.
+    #[prost(uint64, optional, tag = "13")]
+    pub lifetime: ::core::option::Option<u64>,
 }
 /// The data to save before a deployment that changes an image or runs a migration.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1453,6 +1462,9 @@ pub struct RollbackStackDataRequest {
     /// A random number that names the return. A repeated request gets its progress, or its error.
     #[prost(uint64, tag = "7")]
     pub attempt: u64,
+    /// Copy the data of this stack instead. The plan of a dry run names what the client must save of it.
+    #[prost(string, optional, tag = "8")]
+    pub source: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackStackDataResponse {
@@ -1547,6 +1559,9 @@ pub struct DeploymentView {
     /// Whether it is a rollback that has also returned data.
     #[prost(bool, tag = "11")]
     pub returns_data: bool,
+    /// The other stack from which it has taken that data, or else its images.
+    #[prost(string, optional, tag = "12")]
+    pub source: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The reason why an object was rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2132,6 +2147,8 @@ pub enum RiskKind {
     OtherVersion = 11,
     OtherProject = 12,
     Unsaved = 13,
+    Unmasked = 30,
+    OtherCommit = 31,
 }
 impl RiskKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2156,6 +2173,8 @@ impl RiskKind {
             Self::OtherVersion => "RISK_KIND_OTHER_VERSION",
             Self::OtherProject => "RISK_KIND_OTHER_PROJECT",
             Self::Unsaved => "RISK_KIND_UNSAVED",
+            Self::Unmasked => "RISK_KIND_UNMASKED",
+            Self::OtherCommit => "RISK_KIND_OTHER_COMMIT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2177,6 +2196,8 @@ impl RiskKind {
             "RISK_KIND_OTHER_VERSION" => Some(Self::OtherVersion),
             "RISK_KIND_OTHER_PROJECT" => Some(Self::OtherProject),
             "RISK_KIND_UNSAVED" => Some(Self::Unsaved),
+            "RISK_KIND_UNMASKED" => Some(Self::Unmasked),
+            "RISK_KIND_OTHER_COMMIT" => Some(Self::OtherCommit),
             _ => None,
         }
     }

@@ -503,6 +503,9 @@ pub struct ImageSummary {
 pub struct InspectImageRequest {
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
+    /// The key is a tag that this node lacks. It copies that image from another node.
+    #[prost(bool, tag = "2")]
+    pub searches_swarm: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectImageResponse {
@@ -515,6 +518,9 @@ pub struct InspectImageResponse {
     /// When the image last received a name on this node, in nanoseconds since 1970; 0 if unknown.
     #[prost(uint64, tag = "3")]
     pub tagged_at: u64,
+    /// With `searches_swarm`, the digest that the tag means in the swarm.
+    #[prost(string, tag = "4")]
+    pub swarm_digest: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveImageRequest {

@@ -178,6 +178,10 @@ pub struct ImageRequest {
     /// `task_id` is random, and only identifies the response.
     #[prost(string, tag = "6")]
     pub other_image: ::prost::alloc::string::String,
+    /// `other_image` is a tag that a user needs on the node, as for a build. In the response, `image` has
+    /// the digest that the tag means in the swarm, and `holders` provide it. Both are empty if no node has it.
+    #[prost(bool, tag = "7")]
+    pub needs_tag: bool,
 }
 /// All peers of this node that gossip considers dead.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -198,6 +198,9 @@ pub struct Deployment {
     /// Absent for a service, and for a stack whose client has not named its copies.
     #[prost(message, optional, tag = "12")]
     pub saving: ::core::option::Option<Saving>,
+    /// The other stack from which it takes its data, or else its images.
+    #[prost(string, optional, tag = "13")]
+    pub source: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The data that was saved just before a deployment of a stack.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -227,6 +230,9 @@ pub struct ReturnOrder {
     pub deployer: ::core::option::Option<Confinement>,
     #[prost(message, repeated, tag = "7")]
     pub copies: ::prost::alloc::vec::Vec<ReturnedVolume>,
+    /// The stack that has saved them, if that is another one.
+    #[prost(string, optional, tag = "8")]
+    pub source: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DataReturn {
@@ -252,6 +258,9 @@ pub struct ReturnedVolume {
     pub service: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub slot: u64,
+    /// In a copy between stacks, the volume or path of the other stack.
+    #[prost(string, optional, tag = "7")]
+    pub original: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Commit {
@@ -1769,6 +1778,22 @@ pub struct Stack {
     pub builds: ::prost::alloc::vec::Vec<BuildRecord>,
     #[prost(message, optional, tag = "60")]
     pub home: ::core::option::Option<StackHome>,
+    #[prost(message, optional, tag = "10")]
+    pub environment: ::core::option::Option<StackEnvironment>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackEnvironment {
+    /// The stack whose data it has got in a copy, until its job has masked that data.
+    #[prost(string, optional, tag = "1")]
+    pub unmasked: ::core::option::Option<::prost::alloc::string::String>,
+    /// The digest of the settings that this job and its dependencies had at the last copy.
+    #[prost(string, optional, tag = "2")]
+    pub masking_digest: ::core::option::Option<::prost::alloc::string::String>,
+    /// The nanoseconds for which it stays after each deployment.
+    #[prost(uint64, optional, tag = "3")]
+    pub lifetime: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_at: ::core::option::Option<u64>,
 }
 /// Where a stack with Compose's rules belongs. All nodes are IDs.
 #[derive(Clone, PartialEq, ::prost::Message)]

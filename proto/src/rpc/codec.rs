@@ -1,7 +1,6 @@
 //! The single codec for all RPCs, with which tonic's generic code is compiled only once, and the
 //! decoding of the bytes that it returns.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -67,6 +66,8 @@ impl Decoder for AnyCodec {
 }
 
 /// The messages that the other side of an RPC sends.
+#[derive(derive_more::Debug)]
+#[debug("Streaming {{ .. }}")]
 pub struct Streaming<M> {
     undecoded: tonic::Streaming<Bytes>,
     /// A function pointer, not a trait bound, so that callers do not compile the decoder again.
@@ -93,11 +94,5 @@ impl<M> Stream for Streaming<M> {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = std::task::ready!(Pin::new(&mut self.undecoded).poll_next(context));
         Poll::Ready(next.map(|received| received.and_then(self.decode)))
-    }
-}
-
-impl<M> fmt::Debug for Streaming<M> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Streaming").finish_non_exhaustive()
     }
 }

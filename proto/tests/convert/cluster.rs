@@ -231,6 +231,7 @@ fn restore() -> Restore {
         migrations: vec!["shop_migrate".into()],
         paths: ["/srv".into()].into(),
         stack_return: Some(types::deployment::ReturnOrder {
+            source: Some("shop".to_owned()),
             stack: "shop".into(),
             attempt: 7,
             present: 3,

@@ -267,20 +267,7 @@ fn service_roundtrips() {
             }),
             scaling: Some(Default::default()),
             rebalancing: types::rebalance::Rebalancing::default().requested(),
-            deployment: Some(Deployment {
-                created_index: 7,
-                number: 4,
-                created_at: Timestamp(3),
-                user: "client ci".into(),
-                restores: Some(2),
-                is_automatic: true,
-                rejects: true,
-                replaced: Outcome::Failed,
-                changes: SecretBytes::new(vec![7]),
-                commit: Some(types::deployment::Commit { hash: "5a".into(), has_changes: true }),
-                data: Some(types::deployment::DataReturn { target: 2, volumes: vec![] }),
-                saving: Some(types::deployment::Saving { is_release: true, copies: vec![] }),
-            }),
+            deployment: Some(complete_deployment()),
             is_stopped: true,
             is_turned_off: true,
         };
@@ -339,5 +326,23 @@ fn task_roundtrips() {
             service_labels: labels(),
         };
         assert_eq!(Task::try_from(objects::Task::from(&task)), Ok(task));
+    }
+}
+
+fn complete_deployment() -> Deployment {
+    Deployment {
+        source: Some("shop".to_owned()),
+        created_index: 7,
+        number: 4,
+        created_at: Timestamp(3),
+        user: "client ci".into(),
+        restores: Some(2),
+        is_automatic: true,
+        rejects: true,
+        replaced: Outcome::Failed,
+        changes: SecretBytes::new(vec![7]),
+        commit: Some(types::deployment::Commit { hash: "5a".into(), has_changes: true }),
+        data: Some(types::deployment::DataReturn { target: 2, volumes: vec![] }),
+        saving: Some(types::deployment::Saving { is_release: true, copies: vec![] }),
     }
 }

@@ -80,7 +80,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(raft::REMOVE_MEMBER, MANAGERS),
         unrecorded(raft::HEALTH, MANAGERS),
         unrecorded(raft::NOTIFY_REMOVED, MANAGERS),
-        unrecorded(control::GET_CLUSTER, READ),
+        unrecorded(control::GET_CLUSTER, READ_STACK),
         in_raft_log(control::UPDATE_CLUSTER, WRITE),
         in_raft_log(control::FINISH_UPGRADE, WRITE),
         recorded(control::GET_UNLOCK_KEY, WRITE, Daemon),
@@ -128,7 +128,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::STOP_ANYWAY, WRITE_STACK),
         in_raft_log(control::REBALANCE, WRITE),
         unrecorded(control::LIST_ROUTES, READ_STACK_OR_FORWARDED),
-        unrecorded(control::LIST_FAILING_ROUTES, READ_OR_FORWARDED),
+        unrecorded(control::LIST_FAILING_ROUTES, READ_STACK_OR_FORWARDED),
         in_raft_log(control::RETRY_CERTIFICATE, WRITE),
         unrecorded(control::PLAN_SERVICE, WRITE),
         unrecorded(control::WATCH_SERVICE, READ_STACK),
@@ -170,7 +170,7 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         in_raft_log(control::DISCONNECT_NETWORK, WRITE),
         // The check repairs networks and causes load on every node.
         recorded(control::VERIFY_NETWORKS, WRITE_OR_FORWARDED, Daemon),
-        unrecorded(events::WATCH, READ),
+        unrecorded(events::WATCH, READ_STACK),
         // Readers are excluded: the audit log shows the addresses and commands of other users.
         unrecorded(events::WATCH_AUDIT, WRITE),
         unrecorded(daemon::GET_STATUS, LOCAL),
@@ -198,8 +198,8 @@ pub(crate) static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
         unrecorded(containers::LIST_CHANGES, READ_OR_FORWARDED),
         unrecorded(containers::WATCH_STATISTICS, READ_OR_FORWARDED),
         unrecorded(containers::LIST_USAGE, READ_OR_FORWARDED),
-        // Readers are excluded: the access log has the addresses of visitors.
-        unrecorded(containers::WATCH_REQUESTS, WRITE_OR_FORWARDED),
+        // The router removes the addresses of visitors, and the requests to other stacks.
+        unrecorded(containers::WATCH_REQUESTS, READ_IN_STACK),
         unrecorded(containers::LIST_PROCESSES, READ_IN_STACK),
         unrecorded(containers::INSPECT, READ_OR_FORWARDED),
         unrecorded(containers::READ_LOGS, READ_OR_FORWARDED),

@@ -118,20 +118,13 @@ pub(crate) fn settings(
 ) -> Settings {
     let interface_of = |address| change::interface_of(address, machine);
     Settings {
-        version: types::FormatVersion,
         listen_addr: listen.to_string(),
         advertise_addr: advertise.to_string(),
-        other_addrs: vec![],
-        lists_own_addresses: false,
-        managers: vec![],
-        manager_addresses: vec![],
         advertise_interface: interface_of(advertise.ip()),
         data_path_interface: data_path.first().copied().map(interface_of).unwrap_or_default(),
         data_path,
-        public_addr: None,
         machine: MachineIdentity::read(),
-        recovered_at: 0,
-        is_incomplete: false,
+        ..Settings::default()
     }
 }
 

@@ -1,12 +1,12 @@
-//! The images of a backup: those that services or their earlier specs use, and no registry has.
+//! The images of a backup: those that services, their earlier specs or builds use, and no registry has.
 //! The leader lets nodes copy such images from each other, and this manager exports its copies.
 
-use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use itertools::Itertools as _;
 use manager::store::State;
 use proto::daemon::BackupImages;
 use proto::daemon::backup_response::Part;
@@ -44,10 +44,11 @@ pub(crate) async fn select(
     state: &State,
     own_id: NodeId,
 ) -> Result<(BackupImages, Vec<Reference>), Status> {
-    let mut seen_digests = BTreeSet::new();
+    let bases = state.base_images();
     let needed: Vec<&Reference> = state
         .images_without_registry()
-        .filter(|name| seen_digests.insert(name.digest().map(str::to_owned)))
+        .chain(&bases)
+        .unique_by(|name| name.digest().map(str::to_owned))
         .collect();
     let deadline = Instant::now() + COPY_TIMEOUT;
     let mut included = vec![];
@@ -75,7 +76,7 @@ pub(crate) async fn select(
     Ok((BackupImages { count, missing }, included))
 }
 
-/// Whether only earlier specs of services use the image, and no node has it, not even one that is
+/// Whether only earlier specs or builds use the image, and no node has it, not even one that is
 /// down. It does not count as missing, or all backups would fail while those specs are kept.
 fn is_unused_and_lost(state: &State, name: &Reference) -> bool {
     let mut in_use =

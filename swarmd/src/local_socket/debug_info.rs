@@ -1,12 +1,11 @@
 //! Details of this node for `swarmctl debug`, as JSON without secrets.
 
-use std::collections::BTreeMap;
-
+use itertools::Itertools as _;
 use manager::ManagerStatus;
 use manager::raft::Member;
 use manager::store::State;
 use serde_json::{Value, json};
-use types::{Network, TaskState, Timestamp};
+use types::{Network, Timestamp};
 use worker::NetworkStatistics;
 
 /// The details, by topic. Topics of a manager are `null` on a worker.
@@ -95,12 +94,8 @@ fn loops_json(manager: &ManagerStatus) -> Value {
 }
 
 fn store_json(state: &State) -> Value {
-    let mut tasks = BTreeMap::<TaskState, usize>::new();
-    for task in state.tasks() {
-        *tasks.entry(task.status.state).or_default() += 1;
-    }
-    let counts =
-        tasks.iter().map(|(key, count)| json!({ "TaskState": key.as_str(), "Count": count }));
+    let tasks = state.tasks().counts_by(|task| task.status.state).into_iter().sorted();
+    let counts = tasks.map(|(key, count)| json!({ "TaskState": key.as_str(), "Count": count }));
     json!({
         "Version": state.version().index,
         "Nodes": state.nodes().count(),
@@ -115,13 +110,12 @@ fn store_json(state: &State) -> Value {
 
 /// The users and the free addresses of a network. Of several subnets, the fullest counts.
 fn address_usage(state: &State, network: &Network) -> Value {
-    let subnets: Vec<String> =
-        network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
+    let subnets = network.subnets.iter().map(|subnet| subnet.subnet).join(", ");
     let free = network.subnets.iter().map(|subnet| state.allocations().free(network, subnet)).min();
     json!({
         "Network": network.spec.name,
         "Driver": network.spec.driver.to_string(),
-        "Subnets": subnets.join(", "),
+        "Subnets": subnets,
         "FreeAddresses": free.map(|free| u64::try_from(free).unwrap_or(u64::MAX)),
         "Services": state.services_on_network(network.id).count(),
         "Tasks": state.tasks_on_network(network.id).count(),

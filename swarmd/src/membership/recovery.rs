@@ -253,22 +253,17 @@ async fn require_original_is_gone(
     old: &Settings,
     force: bool,
 ) -> Result<(), Error> {
-    let tls = Tls::new(Some(identity.clone()))?;
+    let tls = &Tls::new(Some(identity.clone()))?;
     let options = DialOptions { connect_timeout: SEARCH_TIMEOUT, ..DialOptions::default() };
     let mut addrs = old.managers.clone();
     if !addrs.contains(&old.advertise_addr) {
         addrs.push(old.advertise_addr.clone());
     }
-    let calls: FuturesUnordered<_> = addrs
-        .into_iter()
-        .map(|addr| {
-            let tls = &tls;
-            async move {
-                let connected = tls.connect(&addr, ExpectRole::Manager, &options).await;
-                connected.is_ok().then_some(addr)
-            }
-        })
-        .collect();
+    let probe = |addr: String| async move {
+        let connected = tls.connect(&addr, ExpectRole::Manager, &options).await;
+        connected.is_ok().then_some(addr)
+    };
+    let calls: FuturesUnordered<_> = addrs.into_iter().map(probe).collect();
     let responding: Vec<String> = calls.filter_map(std::future::ready).collect().await;
     if responding.is_empty() || force { Ok(()) } else { Err(Error::QuorumExists(responding)) }
 }

@@ -1,7 +1,6 @@
 //! Metrics of the whole cluster: nodes, services, tasks and networks.
 
-use std::collections::BTreeMap;
-
+use itertools::Itertools as _;
 use manager::control_api::ServiceView;
 use manager::store::State;
 use types::network::Protocol;
@@ -51,10 +50,7 @@ const FAMILIES: &[Family] = &[
         &["state"],
         |scrape, out| {
             let Some(state) = leader_state(scrape) else { return };
-            let mut counts = BTreeMap::<TaskState, usize>::new();
-            for task in state.tasks() {
-                *counts.entry(task.status.state).or_default() += 1;
-            }
+            let counts = state.tasks().counts_by(|task| task.status.state);
             for task_state in TaskState::ALL {
                 let count = counts.get(&task_state).copied().unwrap_or(0);
                 out.add([task_state.as_str()], count);

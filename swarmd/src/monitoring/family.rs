@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use itertools::Itertools as _;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use types::escape;
@@ -213,11 +214,9 @@ pub fn reference() -> String {
         text += &format!("\n## {title}\n\n{about}\n\n| metric, labels | value |\n|---|---|\n");
         for family in group.families {
             let labels = family.labels.iter().map(ToString::to_string);
-            let names: Vec<String> = std::iter::once(family.full_name())
-                .chain(labels)
-                .map(|name| format!("`{name}`"))
-                .collect();
-            text += &format!("| {} | {} |\n", names.join(", "), family.help);
+            let names = std::iter::once(family.full_name()).chain(labels);
+            let quoted = names.map(|name| format!("`{name}`")).join(", ");
+            text += &format!("| {quoted} | {} |\n", family.help);
         }
     }
     text

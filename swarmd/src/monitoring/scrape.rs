@@ -19,6 +19,9 @@ use crate::LocalNodeStatus;
 use crate::environment::Environment;
 
 /// Source of all metrics. A part is `None` if this node does not have it, or it cannot be read.
+// `Collector` requires `Debug`.
+#[derive(derive_more::Debug)]
+#[debug("Scrape {{ .. }}")]
 pub(super) struct Scrape {
     pub(super) now: Timestamp,
     pub(super) node: LocalNodeStatus,
@@ -76,13 +79,6 @@ impl Scrape {
             Exposition::new(out)
         };
         background::blocking(write).await
-    }
-}
-
-// `Collector` requires this trait.
-impl fmt::Debug for Scrape {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scrape").finish_non_exhaustive()
     }
 }
 

@@ -19,11 +19,10 @@ use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCaus
 use super::repair;
 use crate::Error;
 use crate::address::advertise::{self, bind_listener};
-use crate::address::port_probe;
 use crate::node::certificate::{self, Issued, RenewError};
 use crate::node::dialer::{AgentDialer, reachable_addr};
 use crate::node::disk;
-use crate::node::running_manager::{Bootstrap, Context, RunningManager};
+use crate::node::running_manager::{Bootstrap, RunningManager};
 use crate::peers::Services;
 use crate::router::PermittedContainers;
 use crate::state_dir::Settings;
@@ -59,13 +58,20 @@ impl NodeActor {
         }
     }
 
+    fn agent_dialer(&self) -> Arc<AgentDialer> {
+        Arc::new(AgentDialer {
+            tls: self.tls.clone(),
+            settings: self.settings.clone(),
+            rejected: self.rejected.clone(),
+        })
+    }
+
     fn start_agent(&mut self) {
         let Ok(identity) = self.identity() else { return };
         self.facts.has_agent = true;
         let environment = &self.environment;
         let permissions = ContainerPermissions::default();
-        let dialer =
-            Arc::new(AgentDialer::new(self.tls.clone(), &self.settings, self.rejected.clone()));
+        let dialer = self.agent_dialer();
         let engine = &environment.engine;
         engine.networks.set_public_address(self.settings.public_addr);
         let data_path = advertise::data_path(&self.settings);
@@ -326,42 +332,15 @@ impl NodeActor {
         bootstrap: Bootstrap,
         listener: TcpListener,
     ) -> Result<(), Error> {
-        let networks = self.environment.engine.networks.clone();
-        let context = Context {
-            node_id: self.identity()?.node_id(),
-            tls: self.tls.clone(),
-            files: self.environment.files.clone(),
-            raft_dir: self.environment.state_dir.raft(),
-            advertise_addr: self.settings.advertise_addr.clone(),
-            timing: self.environment.raft_timing,
-            cert_expiry_min: self.environment.cert_expiry_min,
-            secret_drivers: self.environment.secret_drivers.clone(),
-            image_registry: self.environment.image_registry.clone(),
-            backups: crate::backups::service(&self.environment),
-            own_images: {
-                // The reference is weak, because connections to the manager can outlast the daemon,
-                // and must not keep the image store locked.
-                let environment = Arc::downgrade(&self.environment);
-                Arc::new(move |name| {
-                    let image = environment.upgrade()?.machine.images.find_for_service(name)?;
-                    Some(image.to_string())
-                })
-            },
-            internet: Arc::new(crate::node::internet::NodeInternet(Arc::downgrade(
-                &self.environment,
-            ))),
-            nodes: Arc::new(self.environment.peers.clone()),
-            port_prober: self.environment.wireguard.map(|_| port_probe::prober(&self.settings)),
-            containers: self.environment.containers.clone(),
-            events: self.environment.events.clone(),
-            answers_gossip: Arc::new(move |node| networks.answers(node)),
-        };
-        let manager = RunningManager::start(context, listener, bootstrap).await?;
+        let node_id = self.identity()?.node_id();
+        let Self { environment, tls, settings, .. } = &*self;
+        let manager =
+            RunningManager::start(environment, node_id, tls, settings, listener, bootstrap).await?;
         self.facts.has_raft_log = true;
         if manager.is_member() {
             self.facts.membership = Membership::Member;
         }
-        let monitor = Arc::new(manager.inner().monitor());
+        let monitor = Arc::new(manager.monitor());
         self.environment.monitor.store(Some(monitor));
         let access = manager.access(&self.tls);
         self.environment.manager_access.send_replace(Some(access));
@@ -392,7 +371,7 @@ impl NodeActor {
                 Arc::downgrade(&self.environment),
                 manager.api().clone(),
             );
-            manager.inner().tasks().spawn_endless("backups of the swarm", saving);
+            manager.tasks().spawn_endless("backups of the swarm", saving);
             *is_api_open = true;
             self.facts.is_promoted = false;
         }
@@ -458,9 +437,9 @@ impl NodeActor {
 /// Demotes this node, and waits until the leader has removed it from the Raft group. It retries
 /// forever, so the caller sets a timeout.
 async fn demote(identity: &Identity, manager: &RunningManager) {
-    let proposer = manager.inner().proposer();
+    let proposer = manager.proposer();
     loop {
-        let state = manager.inner().store().state();
+        let state = manager.store().state();
         let Some(node) = state.node(identity.node_id()) else { return };
         let mut changed = Node::clone(node);
         changed.spec.role = NodeRole::Worker;

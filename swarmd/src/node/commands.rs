@@ -9,7 +9,6 @@ use crate::Error;
 use crate::membership::departure::Managers;
 use crate::membership::leave;
 use crate::node::dialer::reachable_addr;
-use crate::node::running_manager::RunningManager;
 use crate::state_dir::Settings;
 
 impl NodeActor {
@@ -34,8 +33,7 @@ impl NodeActor {
             }
             Command::Managers { response } => drop(response.send(self.managers())),
             Command::Manager { response } => {
-                let running = self.manager.as_ref().map(RunningManager::inner);
-                let handle = running.map(|manager| ManagerHandle {
+                let handle = self.manager.as_ref().map(|manager| ManagerHandle {
                     store: manager.store().clone(),
                     raft: manager.raft().clone(),
                 });
@@ -76,7 +74,7 @@ impl NodeActor {
         }
         match &self.manager {
             Some(manager) => {
-                let status = manager.inner().raft().status().borrow().clone();
+                let status = manager.raft().status().borrow().clone();
                 Err(Error::LeaveNeedsForce(leave::warning(&status)))
             }
             None if self.is_locked() => Err(Error::LeaveLocked),

@@ -51,21 +51,13 @@ pub(crate) enum Rejection {
 /// Connects the agent to managers, and reports rejections.
 #[derive(Clone)]
 pub(crate) struct AgentDialer {
-    tls: Tls,
-    settings: Settings,
-    rejected: watch::Sender<Option<Rejection>>,
+    pub(super) tls: Tls,
+    pub(super) settings: Settings,
+    /// Receives the latest rejection.
+    pub(super) rejected: watch::Sender<Option<Rejection>>,
 }
 
 impl AgentDialer {
-    /// `rejected` receives the latest rejection.
-    pub(crate) fn new(
-        tls: Tls,
-        settings: &Settings,
-        rejected: watch::Sender<Option<Rejection>>,
-    ) -> Self {
-        Self { tls, settings: settings.clone(), rejected }
-    }
-
     fn report_rejection(&self, error: &(dyn std::error::Error + 'static)) {
         if transport::tls::refusal(error).is_some() {
             self.rejected.send_replace(Some(Rejection::Certificate));

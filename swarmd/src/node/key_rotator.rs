@@ -125,9 +125,8 @@ impl KeyRotator {
     ) -> Result<(), Error> {
         let file_state = match cached {
             Some(file_state) => *file_state,
-            None => self.read_state().await?,
+            None => *cached.insert(self.read_state().await?),
         };
-        *cached = Some(file_state);
         let actions = due_actions(&file_state, wanted, Timestamp::now());
         if actions.relock {
             self.relock(wanted).await?;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use failure::chain;
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
+use manager::Manager;
 use manager::raft::MemberState;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -75,7 +77,7 @@ impl NodeActor {
         let Some(manager) = &self.manager else { return };
         // `None` while the manager works, so `Running` does not occur. A failed task ends it too.
         let end_state = manager.ended().now_or_never();
-        let status = manager.inner().raft().current_status();
+        let status = manager.raft().current_status();
         // Only `Action::OpenControlApi` changes this flag, so it is carried over.
         let is_api_open =
             matches!(self.facts.manager, ManagerState::Running { is_api_open: true, .. });
@@ -160,26 +162,26 @@ impl NodeActor {
         let is_known_member = self.facts.membership == Membership::Member;
         let is_rejected = self.facts.rejection.is_some();
         let mut rejected = self.rejected.subscribe();
-        let manager_ended = or_pending(manager.map(RunningManager::ended));
-        let agent_failed = or_pending(self.worker.as_ref().map(|worker| worker.failed()));
-        let joined = or_pending(manager.filter(|_| !is_known_member).map(wait_until_joined));
-        let private_key_exposed = or_pending(manager.map(RunningManager::key_exposed));
-        let alarm = or_pending(until.map(|time| tokio::time::sleep(time.since(Timestamp::now()))));
+        let manager_ended = OptionFuture::from(self.manager.as_deref().map(Manager::ended));
+        let agent_failed = OptionFuture::from(self.worker.as_ref().map(|worker| worker.failed()));
+        let joined = manager.filter(|_| !is_known_member).map(wait_until_joined);
+        let private_key_exposed = OptionFuture::from(manager.map(RunningManager::key_exposed));
+        let alarm = until.map(|time| tokio::time::sleep(time.since(Timestamp::now())));
         let command = tokio::select! {
             command = commands.recv() => command,
             Ok(_) = rejected.wait_for(Option::is_some), if !is_rejected => return,
             // `changed` marks the value as seen, but `observe` must still find it new.
             Ok(()) = self.notices.changed() => return self.notices.mark_changed(),
             Ok(()) = self.announcements.changed() => return self.announcements.mark_changed(),
-            _ = manager_ended => return,
-            _ = agent_failed => return,
+            Some(_) = manager_ended => return,
+            Some(_) = agent_failed => return,
             () = self.refused_as_copy.cancelled(), if !self.facts.is_copy => return,
-            () = joined => return,
-            () = private_key_exposed => {
+            Some(true) = OptionFuture::from(joined) => return,
+            Some(()) = private_key_exposed => {
                 self.facts.is_key_exposed = true;
                 return;
             }
-            () = alarm => return,
+            Some(()) = OptionFuture::from(alarm) => return,
             () = tokio::time::sleep_until(self.next_address_check) => return,
         };
         match command {
@@ -190,17 +192,7 @@ impl NodeActor {
     }
 }
 
-/// Waits for the future, or forever if there is none.
-async fn or_pending<F: Future>(future: Option<F>) -> F::Output {
-    match future {
-        Some(future) => future.await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn wait_until_joined(manager: &RunningManager) {
-    // The channel closes if the manager ends, for which the caller waits separately.
-    if manager.joined().wait_for(|has_joined| *has_joined).await.is_err() {
-        std::future::pending::<()>().await;
-    }
+/// Returns false if the manager ends first, for which the caller waits separately.
+async fn wait_until_joined(manager: &RunningManager) -> bool {
+    manager.joined().wait_for(|has_joined| *has_joined).await.is_ok()
 }

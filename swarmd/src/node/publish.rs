@@ -1,5 +1,6 @@
 //! Status of the node for users, and the managers that it knows.
 
+use itertools::Itertools as _;
 use transport::identity::Identity;
 use types::Timestamp;
 
@@ -15,15 +16,13 @@ impl NodeActor {
         if let Some(manager) = &self.manager {
             // The group lists only its voters, and this manager may not be one yet.
             let own_addr = &self.settings.advertise_addr;
-            all.extend(manager.group().addrs(own_addr));
+            all.extend(manager.membership().addrs(own_addr));
             all.push(own_addr.clone());
         }
         all.extend(self.announcements.borrow().managers.values().cloned());
         all.extend(self.notices.borrow().iter().flat_map(|notice| notice.managers.clone()));
         all.extend_from_slice(&self.settings.managers);
-        let mut seen = std::collections::HashSet::new();
-        all.retain(|addr| seen.insert(addr.clone()));
-        all
+        all.into_iter().unique().collect()
     }
 
     /// The manager addresses that users see. While this node has a session, the leader sends it

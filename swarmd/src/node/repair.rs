@@ -17,7 +17,6 @@ use super::actor::NodeActor;
 use super::facts::Membership;
 use crate::Error;
 use crate::node::certificate;
-use crate::node::running_manager::RunningManager;
 
 /// Time limit for connecting to another manager. It is short: a machine that is off never accepts.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -46,7 +45,7 @@ impl NodeActor {
                 tracing::error!(error = chain(&error), "failed to save the last recovery");
             }
         }
-        let Some(manager) = self.manager.as_ref().map(RunningManager::inner) else { return };
+        let Some(manager) = &self.manager else { return };
         let state = manager.store().state();
         let predates_recovery = state
             .cluster()
@@ -88,10 +87,7 @@ impl NodeActor {
         self.must_archive_log = true;
         self.delete_raft_log().await;
         // `delete_raft_log` records its failure in `facts.manager_error`.
-        match self.facts.manager_error.clone() {
-            Some(error) => Err(unrepaired(error)),
-            None => Ok(()),
-        }
+        self.facts.manager_error.clone().map_or(Ok(()), |error| Err(unrepaired(error)))
     }
 
     /// Archives identity, Raft log and settings in the state directory, for a manual recovery.

@@ -6,7 +6,7 @@
 //! | closing connections of removed and demoted nodes | [`RunningManager::stop`] |
 //! | maintenance of the key file (`key_rotator`) | [`RunningManager::stop`] |
 //!
-//! If one of them fails, [`RunningManager::ended`] returns, and the node starts the manager again.
+//! If one of them fails, [`Manager::ended`] returns, and the node starts the manager again.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -15,15 +15,12 @@ use std::time::Duration;
 
 use api_grpc::ControlService;
 pub(crate) use manager::Bootstrap;
-use manager::control_api::ControlApi;
+use manager::control_api::OwnImages;
 use manager::event_log::DiskOptions;
-use manager::raft::MemberState;
-use manager::signer::Signer;
 use manager::store::{Event, Object};
-use manager::{LocalMembership, Manager, Parts};
-use proto::backups::backups_server::BackupsServer;
+use manager::{Manager, Parts};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tonic::transport::Server;
 use transport::Tls;
 use transport::authorize::Policy;
@@ -34,12 +31,14 @@ use types::{NodeId, System, Timestamp};
 use crate::Error;
 use crate::access::audit::AuthorizeAndAudit;
 use crate::access::authorize;
-use crate::environment::ManagerAccess;
-use crate::events::EventSource;
+use crate::address::port_probe;
+use crate::environment::{Environment, ManagerAccess};
 use crate::node::dialer::RaftDialer;
+use crate::node::internet::NodeInternet;
 use crate::node::key_rotator::{self, KeyRotator};
 use crate::options::RaftTiming;
-use crate::router::{ContainerRouter, add_services};
+use crate::router::add_services;
+use crate::state_dir::Settings;
 
 /// Interval of keepalive pings on idle connections, which detect unreachable nodes.
 const KEEPALIVE: Duration = Duration::from_secs(3);
@@ -54,30 +53,9 @@ const HEADERS_BYTES_MAX: u32 = 16 << 10;
 /// Maximum number of pending stream resets per connection (CVE-2023-44487).
 const RESETS_MAX: usize = 32;
 
-/// Resources of a manager.
-pub(crate) struct Context {
-    pub(crate) node_id: NodeId,
-    pub(crate) tls: Tls,
-    pub(crate) files: NodeFiles,
-    pub(crate) raft_dir: std::path::PathBuf,
-    pub(crate) advertise_addr: String,
-    pub(crate) timing: RaftTiming,
-    pub(crate) cert_expiry_min: Duration,
-    pub(crate) secret_drivers: Arc<manager::SecretDrivers>,
-    pub(crate) image_registry: Option<worker::registry::Client>,
-    /// Looks up the ID of an image in the store of this machine.
-    pub(crate) own_images: manager::control_api::OwnImages,
-    pub(crate) internet: Arc<dyn manager::acme::Internet>,
-    pub(crate) nodes: Arc<dyn manager::NodeDialer>,
-    /// Whether the machine of a node answers gossip, which continues without its daemon.
-    pub(crate) answers_gossip: manager::Answers,
-    pub(crate) port_prober: Option<Arc<dyn manager::signer::PortProber>>,
-    pub(crate) containers: ContainerRouter,
-    pub(crate) events: EventSource,
-    pub(crate) backups: BackupsServer,
-}
-
+#[derive(derive_more::Deref)]
 pub(crate) struct RunningManager {
+    #[deref]
     manager: Manager,
     /// Notified when the private key of the node must be replaced.
     private_key_exposed: Arc<Notify>,
@@ -87,27 +65,33 @@ pub(crate) struct RunningManager {
 
 impl RunningManager {
     /// Starts all services. The first manager of a swarm is the leader when this returns. A joining
-    /// one continues in the background until [`RunningManager::joined`].
+    /// one continues in the background until [`Manager::joined`].
     pub(crate) async fn start(
-        context: Context,
+        environment: &Arc<Environment>,
+        node_id: NodeId,
+        tls: &Tls,
+        settings: &Settings,
         listener: TcpListener,
         bootstrap: Bootstrap,
     ) -> Result<Self, Error> {
+        let files = &environment.files;
+        let raft_dir = environment.state_dir.raft();
+        let networks = environment.engine.networks.clone();
         let parts = Parts {
-            internet: context.internet,
-            node_id: context.node_id,
-            events: Some(event_options(&context.files, &context.raft_dir).await?),
-            raft: raft_options(&context.files, context.raft_dir, context.timing).await?,
-            advertise_addr: context.advertise_addr,
-            dialer: Arc::new(RaftDialer(context.tls.clone())),
-            nodes: context.nodes,
-            answers: context.answers_gossip,
-            tls: context.tls.clone(),
-            cert_expiry_min: context.cert_expiry_min,
-            secret_drivers: context.secret_drivers,
-            registry: context.image_registry,
-            own_images: Some(context.own_images),
-            port_prober: context.port_prober,
+            node_id,
+            events: Some(event_options(files, &raft_dir).await?),
+            raft: raft_options(files, raft_dir, environment.raft_timing).await?,
+            advertise_addr: settings.advertise_addr.clone(),
+            internet: Arc::new(NodeInternet(Arc::downgrade(environment))),
+            dialer: Arc::new(RaftDialer(tls.clone())),
+            nodes: Arc::new(environment.peers.clone()),
+            answers: Arc::new(move |node| networks.answers(node)),
+            tls: tls.clone(),
+            cert_expiry_min: environment.cert_expiry_min,
+            secret_drivers: environment.secret_drivers.clone(),
+            registry: environment.image_registry.clone(),
+            own_images: Some(own_images(environment)),
+            port_prober: environment.wireguard.map(|_| port_probe::prober(settings)),
             system: System::host(),
         };
         let manager = Manager::start(parts, bootstrap).await?;
@@ -118,13 +102,9 @@ impl RunningManager {
             manager,
             private_key_exposed: Arc::default(),
         };
-        running.serve(&context.tls, context.containers, context.events, context.backups, listener);
-        running.spawn_key_rotator(context.files);
+        running.serve(environment, tls, listener);
+        running.spawn_key_rotator(files.clone());
         Ok(running)
-    }
-
-    pub(crate) fn api(&self) -> &ControlApi {
-        self.manager.api()
     }
 
     /// The parts that authenticate clients of Docker's API.
@@ -138,30 +118,11 @@ impl RunningManager {
         }
     }
 
-    /// State of the Raft group as known to this manager.
-    pub(crate) fn group(&self) -> &LocalMembership {
-        self.manager.membership()
-    }
-
-    /// Issues certificates, including this node's.
-    pub(crate) fn signer(&self) -> &Signer {
-        self.manager.signer()
-    }
-
-    pub(crate) fn inner(&self) -> &Manager {
-        &self.manager
-    }
-
     /// Whether this manager is a member of the Raft group, as far as it knows.
     pub(crate) fn is_member(&self) -> bool {
         let receiver = self.manager.raft().status();
         let status = receiver.borrow();
         status.members.iter().any(|member| member.id == status.member_id && member.voter)
-    }
-
-    /// True after this manager has joined the Raft group and the store contains its member ID.
-    pub(crate) fn joined(&self) -> watch::Receiver<bool> {
-        self.manager.joined()
     }
 
     /// Waits until the node's private key must be replaced, because it was stored in plaintext or
@@ -170,30 +131,18 @@ impl RunningManager {
         self.private_key_exposed.notified().await;
     }
 
-    /// Waits until the manager no longer works, and returns the reason.
-    pub(crate) async fn ended(&self) -> MemberState {
-        self.manager.ended().await
-    }
-
     /// Transfers leadership, then stops all services.
     pub(crate) async fn stop(self) {
         self.manager.stop().await;
     }
 
-    fn serve(
-        &self,
-        tls: &Tls,
-        containers: ContainerRouter,
-        events: EventSource,
-        backups: BackupsServer,
-        listener: TcpListener,
-    ) {
+    fn serve(&self, environment: &Arc<Environment>, tls: &Tls, listener: TcpListener) {
         let tasks = self.manager.tasks();
         let lookup = authorize::certificate_lookup(self.manager.store().clone());
         let connections = Connections::new(lookup.clone());
         let policy = Policy::new(authorize::rules(), tls.clone(), lookup)
             .expect("a test checks that no RPC has two rules");
-        let authorize_and_audit = AuthorizeAndAudit::new(policy, &events.audit);
+        let authorize_and_audit = AuthorizeAndAudit::new(policy, &environment.events.audit);
         let router = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
@@ -204,12 +153,12 @@ impl RunningManager {
             .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
             .layer(authorize_and_audit)
             .add_routes(ControlService::add_to(
-                add_services(self.manager.routes(), &containers),
+                add_services(self.manager.routes(), &environment.containers),
                 self.api().clone(),
             ))
-            .add_service(backups)
+            .add_service(crate::backups::service(environment))
             .add_service(crate::membership::departure::service(self.api().clone()))
-            .add_service(events.into_service());
+            .add_service(environment.events.clone().into_service());
         let admission = AcceptPolicy {
             is_bulk: false,
             connections: connections.clone(),
@@ -268,6 +217,17 @@ impl RunningManager {
         let rotation = rotator.run(self.manager.store().clone(), self.private_key_exposed.clone());
         self.manager.tasks().spawn_endless("key rotation", rotation);
     }
+}
+
+/// Looks up the ID of an image in the store of this machine.
+fn own_images(environment: &Arc<Environment>) -> OwnImages {
+    // The reference is weak, because connections to the manager can outlast the daemon, and must
+    // not keep the image store locked.
+    let environment = Arc::downgrade(environment);
+    Arc::new(move |name| {
+        let image = environment.upgrade()?.machine.images.find_for_service(name)?;
+        Some(image.to_string())
+    })
 }
 
 /// Options of the Raft member in `raft_dir`, with its keys.

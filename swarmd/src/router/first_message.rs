@@ -80,7 +80,7 @@ pub(crate) async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
     Ok((message, Body::new(StreamBody::new(frames))))
 }
 
-fn message_length(buffer: &[u8]) -> Option<usize> {
+pub(super) fn message_length(buffer: &[u8]) -> Option<usize> {
     let [_is_compressed, length @ ..] = *buffer.first_chunk::<HEADER_BYTES>()?;
     usize::try_from(u32::from_be_bytes(length)).ok()
 }

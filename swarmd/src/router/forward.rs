@@ -37,6 +37,7 @@ const RESTORE_FROM_TRASH: &str = "Volumes/RestoreFromTrash";
 const REMOVE_OF_STACK: &str = "Volumes/RemoveOfStack";
 const SAVE_VOLUMES: &str = "Volumes/Save";
 const STAGE_FILES: &str = "Volumes/StageFiles";
+const WATCH_REQUESTS: &str = "WatchRequests";
 
 /// Serves a request of a user on this node, or forwards it to another. Clones share all state.
 #[derive(Clone)]
@@ -135,9 +136,16 @@ impl ContainerRouter {
         let confined = api.on_behalf_of(origin, &description.method);
         description.confinement = confined.confinement().cloned();
         let found = match (description.method.as_str(), header_text(headers, CONTAINER_KEY)?) {
+            (WATCH_REQUESTS, None) => {
+                confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))
+            }
+            _ if confined.confinement().is_none_or(|key| key.stacks.is_empty()) => {
+                let problem = "this key only reads: use one with --role deployer and --stack";
+                return Err(Status::failed_precondition(problem));
+            }
             // `port-forward` lists the processes to see that the container runs, and awaits its end.
             ("Exec" | "Attach" | "Forward" | "ListProcesses" | "Wait", Some(key)) => {
-                confined.find_own_container(key)
+                confined.find_own_container(key).map_err(|error| confined.explain(error))
             }
             ("Build" | LOAD_AS, None) => confined.find_build_node(header_text(headers, NODE_KEY)?),
             (
@@ -359,10 +367,14 @@ impl Respond for ContainerRouter {
             let key = container_header.as_ref().and_then(|value| value.to_str().ok());
             self.audit.record_refusal(&author, key, refused.message());
         }
-        if origin.peer.caller() == Caller::Reader {
-            return super::reader::without_values(uri.path(), response?).await;
+        match origin.peer.caller() {
+            Caller::Reader | Caller::Deployer if author.request == WATCH_REQUESTS => {
+                let api = self.control.caught_up_api().await?.on_behalf_of(&origin, WATCH_REQUESTS);
+                Ok(super::reader::visible_requests(api, response?))
+            }
+            Caller::Reader => Ok(super::reader::without_values(uri.path(), response?)),
+            _ => response,
         }
-        response
     }
 }
 

@@ -126,6 +126,15 @@ echo first > admin_password
 echo app_1:first > login
 echo anna:password-1 > staff
 touch .env
+cat > compose.staging.yaml << 'END'
+x-swarm: {route: "staging.example.com,service=web,port=8080", after-copy: mask, backup: ""}
+services:
+  mask:
+    image: postgres:15
+    command: psql -h 127.0.0.1 -U postgres -c 'UPDATE posts SET number = -1'
+    network_mode: service:db
+    depends_on: {db: {condition: service_healthy}}
+END
 
 # A further stack, for the setting `members`. A member needs 10 s to catch up after its start, and then votes unless it is
 # broken. Each node has a client, which prints the time whenever two members have voted.

@@ -31,8 +31,13 @@ use crate::{Lab, has_containers, has_package, postgres_cluster, run};
 pub const LAPTOP: usize = 5;
 
 /// The names that lead to `machine-1`, for routes.
-const HOSTS: [&str; 4] =
-    ["shop.example.com", "www.example.com", "api.example.com", "preview.example.com"];
+const HOSTS: [&str; 5] = [
+    "shop.example.com",
+    "staging.example.com",
+    "www.example.com",
+    "api.example.com",
+    "preview.example.com",
+];
 const REGISTRY: &str = "registry.example.com";
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

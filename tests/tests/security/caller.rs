@@ -71,13 +71,26 @@ pub(crate) async fn register_client(
     name: &str,
     role: ClientRole,
 ) -> ClientCredential {
+    register_with_grants(machine, name, role, vec![]).await
+}
+
+/// A deployer gets the stack with its own name, and these grants.
+pub(crate) async fn register_with_grants(
+    machine: &Machine,
+    name: &str,
+    role: ClientRole,
+    grants: Vec<String>,
+) -> ClientCredential {
     let key = PrivateKey::generate().unwrap();
     let request = CreateClientRequest {
         name: name.to_owned(),
         role: objects::ClientRole::from(role).into(),
         csr_pem: key.csr_pem().unwrap(),
-        confinement: (role == ClientRole::Deployer)
-            .then(|| objects::Confinement { stacks: vec![name.to_owned()], ..Default::default() }),
+        confinement: (role == ClientRole::Deployer).then(|| objects::Confinement {
+            stacks: vec![name.to_owned()],
+            grants,
+            ..Default::default()
+        }),
         ..Default::default()
     };
     let control = machine.control().await.unwrap();
@@ -109,6 +122,32 @@ pub(crate) async fn call(
     tokio::time::timeout(CALL_TIMEOUT, exchange)
         .await
         .unwrap_or_else(|_| panic!("{path} neither responds nor rejects"))
+}
+
+/// Calls any RPC as a client of this release, and returns all its answers and its error as a text.
+/// A stream counts as complete after a second of silence.
+pub(crate) async fn answers(channel: &Channel, path: &'static str, message: &[u8]) -> String {
+    let mut grpc = tonic::client::Grpc::new(channel.clone());
+    grpc.ready().await.unwrap();
+    let mut request = Request::new(futures::stream::iter([Bytes::copy_from_slice(message)]));
+    request.metadata_mut().insert(proto::LEVEL_KEY, types::FEATURE_LEVEL.into());
+    let mut text = String::new();
+    let exchange = async {
+        let response = grpc.streaming(request, PathAndQuery::from_static(path), RawCodec).await?;
+        let mut messages = response.into_inner();
+        while let Ok(next) = tokio::time::timeout(Duration::from_secs(1), messages.message()).await
+        {
+            let Some(bytes) = next? else { break };
+            text.push_str(&String::from_utf8_lossy(&bytes));
+        }
+        Ok::<_, Status>(())
+    };
+    let result = tokio::time::timeout(CALL_TIMEOUT, exchange).await;
+    if let Err(status) = result.unwrap_or_else(|_| panic!("{path} neither responds nor rejects")) {
+        text.push_str(status.message());
+        text.push_str(&String::from_utf8_lossy(status.details()));
+    }
+    text
 }
 
 /// Sends and receives the bytes of messages without encoding them.

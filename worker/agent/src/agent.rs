@@ -40,27 +40,11 @@ impl Agent {
     /// afterwards.
     #[boxed::future]
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), FileError> {
-        let Options {
-            node_id,
-            boot_id,
-            refused_as_copy,
-            state: state_dir,
-            records: record_dir,
-            dialer,
-            managers,
-            announcements,
-            executor,
-            networks,
-            notices,
-            permissions,
-            events,
-            connected,
-            activity,
-            tls,
-            system,
-        } = self.options;
+        let Self { options, leaving } = self;
+        let Options { node_id, state: state_dir, executor, networks, notices, system, .. } =
+            options;
         state_dir.create_dir().map_err(failed_to("create the directory", state_dir.path()))?;
-        let (records, recorded) = TaskRecords::open(record_dir)?;
+        let (records, recorded) = TaskRecords::open(options.records)?;
         // The endpoints are restored before any task resumes, because tasks need their networks.
         let endpoints = EndpointStore::open(state_dir, networks.clone());
         let recorded_ids: BTreeSet<_> = recorded.keys().copied().collect();
@@ -80,30 +64,30 @@ impl Agent {
             crate::failing_routes::find(endpoints.watch(), networks.clone(), failing);
         let mut context = Context {
             node_id,
-            boot_id,
-            refused_as_copy,
+            boot_id: options.boot_id,
+            refused_as_copy: options.refused_as_copy,
             tasks,
             images: requests,
             dead_peers: networks.dead_peers(),
             executor,
-            announcements,
+            announcements: options.announcements,
             networks,
-            managers: Managers::new(managers),
+            managers: Managers::new(options.managers),
             endpoints,
             notices,
-            permissions,
-            event_outbox: events.lock_outbox().await,
-            leaving: self.leaving,
-            activity,
+            permissions: options.permissions,
+            event_outbox: options.events.lock_outbox().await,
+            leaving,
+            activity: options.activity,
             description,
             describing: JoinSet::new(),
             failing_routes: failing_receiver,
-            tls,
+            tls: options.tls,
             system,
         };
         tokio::select! {
             biased;
-            () = keep_session(&mut context, &dialer, &connected, &shutdown) => {}
+            () = keep_session(&mut context, &options.dialer, &options.connected, &shutdown) => {}
             never = find_failing => match never {},
         }
         context.tasks.stop().await;

@@ -5,13 +5,15 @@
 //! also works on a full disk.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use events::{Follower, Journal};
 use prost::Message;
 use proto::convert::{decode_event, encode_event};
 use types::{Event, EventIndex, EventKind, Timestamp};
+
+use crate::Files;
 
 /// Version of the file's format.
 const VERSION: u32 = 1;
@@ -81,9 +83,10 @@ impl Backlog {
     /// # Errors
     /// The file cannot be used, and remains as it is.
     pub(crate) fn restore(dir: &Path, now: Timestamp) -> io::Result<Self> {
-        let closed_content = read(&dir.join(CLOSED_FILE))?;
+        let saved = Files::in_dir(dir);
+        let closed_content = saved.read(CLOSED_FILE)?;
         let is_closed = closed_content.is_some();
-        let Some(bytes) = closed_content.or(read(&dir.join(OPEN_FILE))?) else {
+        let Some(bytes) = closed_content.or(saved.read(OPEN_FILE)?) else {
             return Ok(Self::new(&Journal::starting_at(now)));
         };
         // A power failure can leave an empty or incomplete file.
@@ -215,13 +218,6 @@ pub(crate) fn write(dir: &Path, content: &[u8]) -> io::Result<()> {
 pub(crate) fn close(dir: &Path) -> io::Result<()> {
     std::fs::File::open(dir.join(OPEN_FILE))?.sync_data()?;
     std::fs::rename(dir.join(OPEN_FILE), dir.join(CLOSED_FILE))
-}
-
-fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match std::fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some),
-    }
 }
 
 /// An event that reports lost events. It concerns no object, so its object ID is empty.

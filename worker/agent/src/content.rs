@@ -1,6 +1,7 @@
 //! Secrets and configs in assignment sets, the leader's messages with what a node must run.
 
 use std::collections::BTreeSet;
+use std::str::FromStr;
 
 use executor::{Content, Contents, Data};
 use proto::dispatcher as wire;
@@ -23,7 +24,7 @@ impl Changes {
             _ => Data::Missing(message.error),
         };
         let is_template = message.spec.is_some_and(|spec| spec.templated);
-        if let Some(key) = secret_key(message.key) {
+        if let Some(key) = decode_key(message.key, ContentId::Secret) {
             self.updates.push((key, Content { data, is_template }));
         }
     }
@@ -31,17 +32,17 @@ impl Changes {
     pub(crate) fn update_config(&mut self, message: wire::ConfigContent) {
         let data = Data::Clear(SecretBytes::new(message.data));
         let is_template = message.spec.is_some_and(|spec| spec.templated);
-        if let Some(key) = config_key(message.key) {
+        if let Some(key) = decode_key(message.key, ContentId::Config) {
             self.updates.push((key, Content { data, is_template }));
         }
     }
 
     pub(crate) fn remove_secret(&mut self, key: wire::ContentKey) {
-        self.removals.extend(secret_key(Some(key)));
+        self.removals.extend(decode_key(Some(key), ContentId::Secret));
     }
 
     pub(crate) fn remove_config(&mut self, key: wire::ContentKey) {
-        self.removals.extend(config_key(Some(key)));
+        self.removals.extend(decode_key(Some(key), ContentId::Config));
     }
 
     /// Applies the changes to the contents in memory. `Replace` removes all that are not updated.
@@ -59,30 +60,22 @@ impl Changes {
     }
 }
 
-fn secret_key(message: Option<wire::ContentKey>) -> Option<ContentKey> {
-    decode_key(message, |id| id.parse().ok().map(ContentId::Secret))
-}
-
-fn config_key(message: Option<wire::ContentKey>) -> Option<ContentKey> {
-    decode_key(message, |id| id.parse().ok().map(ContentId::Config))
-}
-
 /// Decodes the key that identifies one version of a secret or config, for one task or, with an
 /// empty task ID, for all tasks. Returns `None` if the key is missing or has an invalid ID.
-fn decode_key(
+fn decode_key<I: FromStr>(
     message: Option<wire::ContentKey>,
-    parse_id: impl Fn(&str) -> Option<ContentId>,
+    kind: fn(I) -> ContentId,
 ) -> Option<ContentKey> {
     let message = message?;
     let task = match message.task_id.as_str() {
         "" => None,
         task => Some(task.parse().ok()?),
     };
-    let key = parse_id(&message.id).map(|id| ContentKey { id, version: message.version, task });
-    if key.is_none() {
+    let Ok(id) = message.id.parse() else {
         tracing::error!(id = message.id, "ignored secret or config with invalid ID");
-    }
-    key
+        return None;
+    };
+    Some(ContentKey { id: kind(id), version: message.version, task })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use executor::{
 };
 use proto::dispatcher as wire;
 use tokio::sync::{mpsc, oneshot, watch};
+use types::image::Reference;
 use types::image_copies::{CopyNeed, ImageCopy};
 use types::login::{Login, LoginOwner};
 use types::node::NodeImage;
@@ -144,6 +145,17 @@ impl ImageSources for SessionSources {
             nodes: decode_holders(&response.holders),
             logins: self.decrypt_logins(image, &response),
         }
+    }
+
+    async fn tagged(&self, id: TaskId, tag: &Reference) -> Option<(ImageCopy, Vec<String>)> {
+        let message =
+            wire::ImageRequest { needs_tag: true, ..request_for(&WantedImage::Other(id, tag)) };
+        let response = self.request(id, message).await?;
+        // The answer has no digest if the swarm does not know the tag.
+        let name =
+            response.image.parse::<Reference>().ok().filter(|name| name.digest().is_some())?;
+        let sources = decode_holders(&response.holders);
+        Some((ImageCopy { name, sources, need: CopyNeed::Required }, response.lost_on))
     }
 
     async fn await_stored(&self, images: &[NodeImage]) {

@@ -1,5 +1,7 @@
 //! The addresses at which the agent searches for the leader, in the order of preference.
 
+use itertools::Itertools as _;
+
 const ADDRS_MAX: usize = 64;
 
 /// Known managers, in the order in which they are tried.
@@ -43,13 +45,8 @@ impl Managers {
 
 /// Trims the addresses, removes empty ones and duplicates, and keeps at most [`ADDRS_MAX`].
 fn normalized(addrs: impl Iterator<Item = String>) -> Vec<String> {
-    let mut list: Vec<String> = vec![];
-    for addr in addrs.map(|addr| addr.trim().to_owned()) {
-        if !addr.is_empty() && !list.contains(&addr) && list.len() < ADDRS_MAX {
-            list.push(addr);
-        }
-    }
-    list
+    let trimmed = addrs.map(|addr| addr.trim().to_owned());
+    trimmed.filter(|addr| !addr.is_empty()).unique().take(ADDRS_MAX).collect()
 }
 
 #[cfg(test)]

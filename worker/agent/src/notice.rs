@@ -45,27 +45,24 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
     fn try_from(notice: wire::NodeNotice) -> Result<Self, ConvertError> {
         // A missing node becomes an empty message, whose conversion fails below.
         let node = notice.node.unwrap_or_default();
-        let trusted_keys = notice.trusted_keys.into_iter().map(TryInto::try_into);
-        let volume_moves = notice.volume_moves.into_iter().map(TryInto::try_into);
-        let manager_addresses = notice.manager_addresses.into_iter().map(TryInto::try_into);
         Ok(Self {
             node: Arc::new(Node::try_from(node)?),
             managers: notice.managers,
-            manager_addresses: manager_addresses.collect::<Result<_, _>>()?,
+            manager_addresses: decode_all(notice.manager_addresses)?,
             root_bundle_pem: notice.root_bundle_pem,
             is_locked: notice.locked,
             ending_boot: BootId::new(&notice.ending_boot_id),
-            trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
-            volume_moves: volume_moves.collect::<Result<_, _>>()?,
-            backups: notice.backups.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-            restore_tests: notice
-                .restore_tests
-                .into_iter()
-                .map(TryInto::try_into)
-                .collect::<Result<_, _>>()?,
-            logs: notice.logs.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-            leases: notice.leases.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            trusted_keys: decode_all(notice.trusted_keys)?,
+            volume_moves: decode_all(notice.volume_moves)?,
+            backups: decode_all(notice.backups)?,
+            restore_tests: decode_all(notice.restore_tests)?,
+            logs: decode_all(notice.logs)?,
+            leases: decode_all(notice.leases)?,
             volume_owners: Arc::new(notice.volume_owners.unwrap_or_default().into()),
         })
     }
+}
+
+fn decode_all<W, T: TryFrom<W>>(messages: Vec<W>) -> Result<Vec<T>, T::Error> {
+    messages.into_iter().map(T::try_from).collect()
 }

@@ -73,21 +73,15 @@ impl Queue {
             return None;
         }
         self.sequence += 1;
-        let mut reports = Vec::new();
-        while reports.len() < BATCH_REPORTS_MAX
-            && let Some(report) = self.pending.pop_first()
-        {
-            reports.push(report);
-        }
+        let pending = std::iter::from_fn(|| self.pending.pop_first());
+        let reports = pending.take(BATCH_REPORTS_MAX).collect();
         let batch = Batch { sequence: self.sequence, reports };
         self.in_flight = Some(batch.clone());
         Some(batch)
     }
 
     fn acknowledge(&mut self, sequence: u64) {
-        if self.in_flight.as_ref().is_some_and(|batch| batch.sequence == sequence) {
-            self.in_flight = None;
-        }
+        self.in_flight.take_if(|batch| batch.sequence == sequence);
     }
 
     fn resend(&mut self) {

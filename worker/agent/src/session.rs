@@ -23,7 +23,9 @@ use std::time::Duration;
 
 use background::joined;
 use executor::{ConnectedContainers, DeadPeers, Executor, NodeNetworks};
-use proto::dispatcher::{self as wire, agent_message, manager_message};
+use proto::dispatcher as wire;
+use proto::dispatcher::agent_message::Message as ToManager;
+use proto::dispatcher::manager_message::Message as ToAgent;
 use proto::rpc::Streaming;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
@@ -144,7 +146,7 @@ pub(crate) async fn run(
     session.context.tasks.shared.outbox.resend();
     session.context.event_outbox.begin_session();
     for request in session.context.images.waiting() {
-        if let Err(ended) = session.send(agent_message::Message::ImageRequest(request)) {
+        if let Err(ended) = session.send(ToManager::ImageRequest(request)) {
             return ended;
         }
     }
@@ -206,7 +208,7 @@ impl Session<'_> {
                 }
                 () = tokio::time::sleep_until(beat_at) => {
                     beat_at = Instant::now() + self.heartbeat_period;
-                    self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))
+                    self.send(ToManager::Heartbeat(wire::Heartbeat {}))
                 }
                 message = incoming.message() => match message {
                     Ok(Some(message)) => self.handle_message(message).await,
@@ -214,31 +216,27 @@ impl Session<'_> {
                     Err(status) => Err(Ended::Closed(status.message().to_owned())),
                 },
                 batch = tasks.shared.outbox.next() => self.send(status_message(batch)),
-                request = self.context.images.next() => {
-                    self.send(agent_message::Message::ImageRequest(request))
-                }
-                events = self.context.event_outbox.next() => {
-                    self.send(agent_message::Message::Events(events))
-                }
+                request = self.context.images.next() => self.send(ToManager::ImageRequest(request)),
+                events = self.context.event_outbox.next() => self.send(ToManager::Events(events)),
                 () = tokio::time::sleep_until(silent_at) => self.check_silence(silent_at),
                 () = self.context.endpoints.wait_until_compaction_is_due() => {
                     self.context.endpoints.compact().await;
                     Ok(())
                 }
                 Some(checked) = self.network_checks.join_next() => match joined(checked) {
-                    Some(checked) => self.send(agent_message::Message::NetworksChecked(checked)),
+                    Some(checked) => self.send(ToManager::NetworksChecked(checked)),
                     None => Ok(()),
                 },
                 Some(applied) = self.confirmation.join_next() => {
                     // There is no result, but `joined` passes a panic on.
                     joined(applied);
-                    self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
+                    self.send(ToManager::EndpointsApplied(wire::EndpointsApplied {}))
                 }
-                load = self.load.next(&executor) => self.send(agent_message::Message::Load(load)),
+                load = self.load.next(&executor) => self.send(ToManager::Load(load)),
                 described = next_description(
                     &mut self.context.describing, &mut describe_timer, &executor, &networks,
                 ), if has_room(&self.outgoing) => self.update_description(described),
-                load = self.memory.next(&executor) => self.send(agent_message::Message::Load(load)),
+                load = self.memory.next(&executor) => self.send(ToManager::Load(load)),
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
                 Ok(()) = containers.changed(), if self.address_request.is_none() => {
@@ -264,7 +262,7 @@ impl Session<'_> {
     }
 
     /// Sends without waiting. A full queue means that the connection is stuck.
-    fn send(&self, message: agent_message::Message) -> Result<(), Ended> {
+    fn send(&self, message: ToManager) -> Result<(), Ended> {
         self.outgoing
             .try_send(wire::AgentMessage { message: Some(message) })
             .map_err(|_| Ended::Silent)
@@ -273,46 +271,38 @@ impl Session<'_> {
     async fn handle_message(&mut self, message: wire::ManagerMessage) -> Result<(), Ended> {
         let _busy = self.context.activity.begin();
         self.last_message_at = Instant::now();
-        match message.message {
-            Some(manager_message::Message::Started(started)) => {
+        // `None` is a message that only a newer daemon knows.
+        let Some(message) = message.message else { return Ok(()) };
+        match message {
+            ToAgent::Started(started) => {
                 self.heartbeat_period = clamped_period(started.heartbeat_period);
             }
-            Some(manager_message::Message::Heartbeat(ack)) => {
-                self.heartbeat_period = clamped_period(ack.heartbeat_period);
-            }
-            Some(manager_message::Message::Assignments(set)) => self.apply_assignments(set).await?,
-            Some(manager_message::Message::Ack(ack)) => {
-                self.context.tasks.shared.outbox.acknowledge(ack.sequence);
-            }
-            Some(manager_message::Message::Node(notice)) => self.apply_notice(notice),
-            Some(manager_message::Message::Measure(request)) => self.load.select_tasks(&request),
-            Some(manager_message::Message::RouteKeys(keys)) => {
+            ToAgent::Heartbeat(ack) => self.heartbeat_period = clamped_period(ack.heartbeat_period),
+            ToAgent::Assignments(set) => self.apply_assignments(set).await?,
+            ToAgent::Ack(ack) => self.context.tasks.shared.outbox.acknowledge(ack.sequence),
+            ToAgent::Node(notice) => self.apply_notice(notice),
+            ToAgent::Measure(request) => self.load.select_tasks(&request),
+            ToAgent::RouteKeys(keys) => {
                 let contents = &self.context.tasks.shared.contents;
                 routes::receive_keys(&mut self.route_keys, keys, contents, &*self.context.networks);
             }
-            Some(manager_message::Message::CheckNetworks(order)) => self.start_check(&order),
-            Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
-            Some(manager_message::Message::Probe(wire::HeartbeatProbe {})) => {
-                self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))?;
+            ToAgent::CheckNetworks(order) => self.start_check(&order),
+            ToAgent::ConfirmEndpoints(_) => self.confirm_endpoints(),
+            ToAgent::Probe(wire::HeartbeatProbe {}) => {
+                self.send(ToManager::Heartbeat(wire::Heartbeat {}))?;
             }
-            Some(manager_message::Message::ConfirmPresence(_)) => {
-                self.send(agent_message::Message::PresenceConfirmed(wire::PresenceConfirmed {}))?;
+            ToAgent::ConfirmPresence(_) => {
+                self.send(ToManager::PresenceConfirmed(wire::PresenceConfirmed {}))?;
             }
-            Some(manager_message::Message::ImageSource(source)) => {
-                self.context.images.respond(source);
-            }
-            Some(manager_message::Message::ImagePermission(permission)) => {
+            ToAgent::ImageSource(source) => self.context.images.respond(source),
+            ToAgent::ImagePermission(permission) => {
                 if let Ok(node) = permission.node_id.parse() {
                     self.context.executor.allow_image(node, &permission.image_digest);
                 }
             }
-            Some(manager_message::Message::ContainerPermission(permission)) => {
-                self.context.permissions.add(permission);
-            }
-            Some(manager_message::Message::EventsAck(ack)) => {
-                self.context.event_outbox.acknowledge(ack.sequence);
-            }
-            Some(manager_message::Message::ContainersAttached(response)) => {
+            ToAgent::ContainerPermission(permission) => self.context.permissions.add(permission),
+            ToAgent::EventsAck(ack) => self.context.event_outbox.acknowledge(ack.sequence),
+            ToAgent::ContainersAttached(response) => {
                 // An invalid entry is skipped, so that the other containers get their addresses.
                 let entries = response.containers.into_iter();
                 let attached = entries.filter_map(|entry| entry.try_into().ok()).collect();
@@ -320,8 +310,6 @@ impl Session<'_> {
                     self.context.networks.set_attachments(&requested, attached);
                 }
             }
-            // A message that only a newer daemon knows.
-            None => {}
         }
         Ok(())
     }
@@ -348,7 +336,7 @@ impl Session<'_> {
         self.address_request = Some(containers.clone());
         let message =
             wire::ConnectedContainers { containers: by_id.values().map(Into::into).collect() };
-        self.send(agent_message::Message::ConnectedContainers(message))
+        self.send(ToManager::ConnectedContainers(message))
     }
 
     /// Has `serve` send `EndpointsApplied` once the networks use the current endpoint table.
@@ -425,7 +413,7 @@ impl Session<'_> {
                 description.tls.clone_from(&self.context.description.tls);
                 if description != self.context.description {
                     self.context.description = description.clone();
-                    self.send(agent_message::Message::Description(description))?;
+                    self.send(ToManager::Description(description))?;
                 }
             }
             Err(error) => tracing::warn!(%error, "failed to collect node description"),
@@ -438,20 +426,20 @@ impl Session<'_> {
         let tls = (&*self.context.tls.borrow_and_update()).into();
         self.context.description.tls = Some(tls);
         let description = self.context.description.clone();
-        self.send(agent_message::Message::Description(description))
+        self.send(ToManager::Description(description))
     }
 
     fn send_dead_peers(&mut self) -> Result<(), Ended> {
         let dead_peers = self.context.dead_peers.borrow_and_update().clone();
         let Some(dead_peers) = dead_peers else { return Ok(()) };
         let node_ids = dead_peers.iter().take(DEAD_PEERS_MAX).map(ToString::to_string).collect();
-        self.send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids }))
+        self.send(ToManager::DeadPeers(wire::DeadPeers { node_ids }))
     }
 
     async fn send_disconnect(&mut self, mut incoming: Streaming<wire::ManagerMessage>) -> Ended {
         let leaving = self.context.leaving.is_cancelled();
         let disconnect = wire::Disconnect { leaving };
-        if self.send(agent_message::Message::Disconnect(disconnect)).is_ok() {
+        if self.send(ToManager::Disconnect(disconnect)).is_ok() {
             // The manager closes the stream after the disconnect. A timeout changes nothing.
             let drain = async { while let Ok(Some(_)) = incoming.message().await {} };
             drop(tokio::time::timeout(DISCONNECT_TIMEOUT, drain).await);
@@ -500,12 +488,12 @@ pub(crate) async fn describe(
     Ok(NodeDescription { network, feature_level: FEATURE_LEVEL, ..description })
 }
 
-fn status_message(batch: Batch) -> agent_message::Message {
+fn status_message(batch: Batch) -> ToManager {
     let report = |(task, status): (types::TaskId, types::TaskStatus)| wire::TaskReport {
         task_id: task.to_string(),
         status: Some((&status).into()),
     };
-    agent_message::Message::Statuses(wire::StatusBatch {
+    ToManager::Statuses(wire::StatusBatch {
         sequence: batch.sequence,
         reports: batch.reports.into_iter().map(report).collect(),
     })

@@ -270,11 +270,7 @@ impl Tasks {
 
 /// Marks a task as no longer assigned, so that its runner stops and removes it.
 fn unassign(entry: &Entry) {
-    entry.desired.send_if_modified(|desired| {
-        let was_assigned = !desired.is_unassigned;
-        desired.is_unassigned = true;
-        was_assigned
-    });
+    entry.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_unassigned, true));
 }
 
 fn rejected_status(error: &proto::ConvertError, system: &System) -> TaskStatus {

@@ -87,7 +87,7 @@ impl Key {
 /// Ends the restic of an earlier daemon, and only then removes the copies that it reads. It would
 /// otherwise save a snapshot that lacks files.
 pub async fn remove_leftovers(restic: &Restic, volumes: &VolumeStore) -> Result<(), Error> {
-    restic.remove_leftovers().await?;
+    restic.tools.remove_leftovers().await.map_err(crate::restic::Error::from)?;
     let volumes = volumes.clone();
     Ok(blocking(move || volumes.retain_shadows(|_name| false)).await?)
 }

@@ -143,7 +143,7 @@ impl Log {
         database: &Database,
         restored: &Directories,
     ) -> Result<Timestamp, Error> {
-        let tools = restic.tools();
+        let tools = &*restic.tools;
         let mut spec = spec_of(tools, database).await?;
         let of_image = spec.env.iter().find_map(|entry| entry.strip_prefix("PGDATA="));
         let own = Some(database.directory.as_str()).filter(|own| !own.is_empty());

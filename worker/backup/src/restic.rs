@@ -16,14 +16,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use container::{Call, Containers};
+use container::Call;
 pub(crate) use drafts::Reading;
 use listing::MARK_TAG;
 pub use listing::{Listing, select};
+use locks::Users;
 use output::{LOCKED_CODE, Output, Patience};
+use tokio::sync::OnceCell;
 use tools::{Access, Tools};
-use types::Timestamp;
 use types::backup::{Repository, Snapshot};
+use types::{TaskId, Timestamp};
 pub(crate) use upkeep::{CHECK_PARTS, Extent};
 
 const VOLUMES_DIR: &str = "/volumes";
@@ -108,33 +110,24 @@ pub struct NewSnapshot {
 /// Clones share all state.
 #[derive(Clone)]
 pub struct Restic {
-    containers: Arc<Containers>,
+    /// Their state directory also has the ID of the machine, and restic's encrypted cache for each
+    /// repository.
+    pub(crate) tools: Arc<Tools>,
+    /// The ID in the hostname of the containers, which is read when the first one starts.
+    machine: Arc<OnceCell<TaskId>>,
+    users: Arc<Users>,
 }
 
 impl Restic {
     #[must_use]
     pub fn new(tools: Tools) -> Self {
-        Self { containers: Arc::new(Containers::new(tools)) }
-    }
-
-    pub(crate) fn tools(&self) -> &Tools {
-        &self.containers.tools
-    }
-
-    /// Removes the containers that an earlier daemon or a canceled command has left.
-    pub(crate) async fn remove_leftovers(&self) -> Result<(), Error> {
-        Ok(self.containers.tools.remove_leftovers().await?)
-    }
-
-    /// Waits until the commands whose futures were dropped have ended.
-    pub(crate) async fn until_stopped(&self) {
-        self.containers.tools.until_stopped().await;
+        Self { tools: Arc::new(tools), machine: Arc::default(), users: Arc::default() }
     }
 
     /// Downloads an image, and returns its name with the digest. An image that is only on this
     /// node keeps its name.
     pub async fn pin_image(&self, name: &str) -> Result<String, Error> {
-        Ok(self.containers.tools.pin_image(name).await?)
+        Ok(self.tools.pin_image(name).await?)
     }
 
     /// Runs a command, and after a lock has stopped it, once more without the stale locks. `saved` has
@@ -157,14 +150,14 @@ impl Restic {
         }
         let volumes = saved.map(|(_, directories)| (Access::Read, directories));
         let call = Call { args: args.clone(), volumes, patience };
-        let output = self.containers.run(repository, call, &mut |_bytes| {}).await?;
+        let output = self.call(repository, call, &mut |_bytes| {}).await?;
         if output.code != Some(LOCKED_CODE) {
             return Ok(output);
         }
         self.unlock(repository).await?;
         // Only a backup waits: all other commands are repeated later.
         args.extend(saved.map(|_| "--retry-lock=2m".to_owned()));
-        self.containers.run(repository, Call { args, volumes, patience }, &mut |_bytes| {}).await
+        self.call(repository, Call { args, volumes, patience }, &mut |_bytes| {}).await
     }
 
     /// Runs a command that only needs the repository, and must succeed.
@@ -181,7 +174,7 @@ impl Restic {
     pub(crate) async fn unlock(&self, repository: &Repository) -> Result<(), Error> {
         let call =
             Call { args: vec!["unlock".to_owned()], volumes: None, patience: Patience::Short };
-        self.containers.run(repository, call, &mut |_bytes| {}).await?.checked(repository).map(drop)
+        self.call(repository, call, &mut |_bytes| {}).await?.checked(repository).map(drop)
     }
 
     pub async fn create(&self, repository: &Repository) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use background::blocking;
-use image::{ImageId, ImageParts, ImageStore, LayerPin};
+use image::{ImageId, ImageParts, LayerPin};
 use image_transfer::ImagePuller;
 use oci::manifest::Document;
 use registry::Credentials;
@@ -28,7 +28,7 @@ pub(crate) struct Base {
     pub(crate) layers: Vec<LayerPin>,
 }
 
-/// Returns an image from another build, the store or a registry.
+/// Returns an image from another build, the store, another node or a registry.
 pub(crate) async fn find(job: &Job<'_>, image: &ImageRequest) -> Result<Base, Error> {
     let invalid_name = |error| Error::Refused(format!("{}: {error}", image.name));
     let name = image.name.parse::<Reference>().map_err(invalid_name)?;
@@ -53,10 +53,18 @@ pub(crate) async fn find(job: &Job<'_>, image: &ImageRequest) -> Result<Base, Er
         })
     };
     let mut found = None;
-    let stored = match &job.request.scope {
-        Some(scope) => find_in_scope(scope, images, &name),
-        None => images.find(&name),
-    };
+    let puller = &job.resources.puller;
+    let scope = job.request.scope.as_ref();
+    // A digest alone would select any image, so for a deployer the tag must lead to the same one.
+    let by_tag = images.find(&name.clone().without_digest().with_default_tag());
+    let is_allowed = scope.is_none_or(|scope| is_in_scope(scope, &name));
+    let mut stored =
+        images.find(&name).filter(|id| is_allowed && (scope.is_none() || by_tag == Some(*id)));
+    // Nodes only have the layers for their own platform.
+    if stored.is_none() && is_allowed && !forces_pull && platform.can_run(&Platform::current()) {
+        let copy = puller.copy_tagged(&name).await.map_err(refused)?;
+        stored = copy.and_then(|pinned| images.find(&pinned));
+    }
     if let Some(id) = stored
         && !forces_pull
         && let Ok(parts) = read_parts(id).await
@@ -74,7 +82,6 @@ pub(crate) async fn find(job: &Job<'_>, image: &ImageRequest) -> Result<Base, Er
             (id, index_digest, read_parts(id).await?)
         }
     };
-    let puller = &job.resources.puller;
     // The node may require a signature, even for an image that is already in its store.
     if puller.verifies_local(&image.name) {
         let credentials = credentials_for(job, &name).await?;
@@ -89,13 +96,9 @@ pub(crate) async fn find(job: &Job<'_>, image: &ImageRequest) -> Result<Base, Er
     Ok(Base { id: Some(id), parts, layers })
 }
 
-/// An image of the node that a deployer has built, or that a grant covers. A digest alone would
-/// select any image, so the tag must lead to the same one.
-fn find_in_scope(scope: &Scope, images: &ImageStore, name: &Reference) -> Option<ImageId> {
-    let deployer = &scope.deployer;
-    let is_allowed = deployer.stack_of_image(name).is_some() || deployer.allows_image(name);
-    let by_tag = images.find(&name.clone().without_digest().with_default_tag());
-    images.find(name).filter(|id| is_allowed && by_tag == Some(*id))
+/// Whether a deployer has built the images with this name, or a grant covers them.
+fn is_in_scope(Scope { deployer, .. }: &Scope, name: &Reference) -> bool {
+    deployer.stack_of_image(name).is_some() || deployer.allows_image(name)
 }
 
 /// Fails if a deployer names a registry in the network of the node.

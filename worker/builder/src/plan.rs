@@ -11,8 +11,9 @@ mod scope;
 
 use std::collections::BTreeMap;
 
-use dockerfile::{CheckOptions, Dockerfile, Error, Lines, Rule, Warning};
+use dockerfile::{CheckOptions, Dockerfile, Error, Lines, Warning};
 use image::{ImageConfig, ImageParts};
+use itertools::Itertools as _;
 use types::similar::proposal;
 
 use crate::step::{HistoryEntry, ImageRequest, PlanOptions, Source, Step};
@@ -114,17 +115,8 @@ fn check_warnings(options: &CheckOptions, warnings: &[Warning]) -> Result<(), Er
     if !options.is_error || warnings.is_empty() {
         return Ok(());
     }
-    let mut rules: Vec<Rule> = Vec::new();
-    for warning in warnings {
-        if !rules.contains(&warning.rule) {
-            rules.push(warning.rule);
-        }
-    }
-    let names: Vec<String> = rules.into_iter().map(Rule::name).collect();
-    Err(Error {
-        message: format!("lint violation found for rules: {}", names.join(", ")),
-        lines: None,
-    })
+    let names = warnings.iter().map(|warning| warning.rule.name()).unique().join(", ");
+    Err(Error { message: format!("lint violation found for rules: {names}"), lines: None })
 }
 
 #[cfg(test)]

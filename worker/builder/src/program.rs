@@ -142,19 +142,7 @@ impl ProgramRunner {
             userns_remap: self.options.userns_remap,
             selinux_enabled: self.options.selinux_enabled,
         };
-        let opened = blocking(move || {
-            let runtime = Runtime::new(options)?;
-            runtime.remove_unfinished()?;
-            let leftovers = runtime.list()?;
-            Ok::<_, runtime::Error>((runtime, leftovers))
-        });
-        let (runtime, leftovers) = opened.await?;
-        for id in leftovers {
-            if let Some(container) = runtime.attach(&id).await? {
-                container.remove().await?;
-            }
-        }
-        Ok(runtime)
+        Ok(Runtime::open_empty(options).await?)
     }
 
     pub(crate) fn has_user_namespace(&self) -> bool {

@@ -307,13 +307,8 @@ impl<'a> Solver<'a> {
                                 prepare_direct_target(copy_step, &source, &merged, owner, &upper)?;
                             merged = direct.unwrap_or(merged);
                         }
-                        copy::copy_as(
-                            copy_step,
-                            &source,
-                            &merged,
-                            owner,
-                            resources.images().room(),
-                        )?;
+                        let room = resources.images().room();
+                        copy::copy_as(copy_step, &source, &merged, owner, room)?;
                         if copy::matches_directory(copy_step, &source) {
                             note = Some(ONLY_CONTENT_COPIED);
                         }

@@ -33,7 +33,6 @@ use crate::controller::ContainerController;
 use crate::disk::Disk;
 use crate::health::Probe;
 use crate::health_log::HealthLogs;
-use crate::inspect::ContainerDocument;
 use crate::kept_logs::KeptLogs;
 use crate::local_keys::LocalKeys;
 use crate::records::Records;
@@ -61,36 +60,18 @@ pub struct ContainerExecutor {
 impl ContainerExecutor {
     /// Opens the state directory and loads the shim. Blocks for some milliseconds.
     pub fn open(options: Options) -> Result<Self, Error> {
-        let Options {
-            state_dir,
-            run_dir,
-            shim,
-            cgroup_parent,
-            userns_remap,
-            selinux_enabled,
-            networks,
-            images,
-            puller,
-            image_permissions,
-            volumes,
-            hostname,
-            engine_labels,
-            resources,
-            log_driver,
-            warnings,
-            events,
-        } = options;
+        let Options { state_dir, images, volumes, .. } = options;
         files::create_private_dir(&state_dir).map_err(failed_to("create", &state_dir))?;
-        let local_keys = LocalKeys::open(&state_dir, puller.as_ref())?;
+        let local_keys = LocalKeys::open(&state_dir, options.puller.as_ref())?;
         let runtime = Runtime::new(RuntimeOptions {
-            shim,
+            shim: options.shim,
             state_dir: state_dir.join(CONTAINERS_DIR),
-            cgroup_parent,
-            userns_remap,
-            selinux_enabled,
+            cgroup_parent: options.cgroup_parent,
+            userns_remap: options.userns_remap,
+            selinux_enabled: options.selinux_enabled,
         })
         .and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
-        let records = Records::open(&run_dir.join(RECORDS_DIR))?;
+        let records = Records::open(&options.run_dir.join(RECORDS_DIR))?;
         inform_stores(&records, &volumes, &images);
         let shared = Shared {
             disk: Disk::examine(&state_dir),
@@ -100,9 +81,9 @@ impl ContainerExecutor {
             runtime: runtime.map_err(|error| Error::Runtime(Box::new(error)))?,
             image_changes: Mutex::new(images.watch()),
             images,
-            puller,
+            puller: options.puller,
             local_keys,
-            image_permissions,
+            image_permissions: options.image_permissions,
             records,
             volume_changes: Mutex::new(volumes.watch()),
             volumes,
@@ -110,16 +91,16 @@ impl ContainerExecutor {
             sidecars: crate::sidecars::Sidecars::default(),
             attended: Attended::default(),
             health: HealthLogs::default(),
-            networks,
+            networks: options.networks,
             tracker: TaskTracker::new(),
             turns: Turns::new(),
-            hostname,
+            hostname: options.hostname,
             platform: machine::platform(),
-            engine_labels,
-            resources,
-            log_driver,
-            warnings,
-            events,
+            engine_labels: options.engine_labels,
+            resources: options.resources,
+            log_driver: options.log_driver,
+            warnings: options.warnings,
+            events: options.events,
             contents: Mutex::default(),
             unassigned_ids: Mutex::default(),
             reported_networks: Mutex::default(),
@@ -180,32 +161,9 @@ impl ContainerExecutor {
         self.shared.logs(task, container, options).await
     }
 
-    /// Formats the existing logs of a container with `format`, into chunks that are not empty.
-    pub fn formatted_logs(
-        &self,
-        task: TaskId,
-        container: Container,
-        options: LogOptions,
-        format: crate::LineFormat,
-    ) -> futures::stream::BoxStream<'static, Result<Vec<u8>, executor::Error>> {
-        self.shared.formatted_logs(task, container, options, format)
-    }
-
     /// The log driver of a container with this spec.
     pub fn log_driver(&self, spec: &types::TaskSpec) -> types::LogDriver {
         types::LogDriver::of_task(spec.log_driver.as_ref(), &self.shared.log_driver)
-    }
-
-    /// Describes the container of a task, without its ID and name. `image` is the image of a local
-    /// container; `None` selects the one it was created from. `with_size` also measures its files.
-    pub async fn inspect(
-        &self,
-        task: Task,
-        container: Container,
-        image: Option<ImageId>,
-        with_size: bool,
-    ) -> Result<ContainerDocument, executor::Error> {
-        self.shared.inspect(Arc::new(task), container, image, with_size).await
     }
 
     /// The latest result of a running container's health check, if it has one.
@@ -386,9 +344,8 @@ impl Executor for ContainerExecutor {
     }
 
     async fn removed_tasks(&self, selector: LogSelector) -> Vec<RemovedTask> {
-        let shared = Arc::clone(&self.shared);
         let is_selected = move |service, task| selector.selects_removed(service, task);
-        blocking(move || shared.kept_logs.tasks(is_selected)).await
+        self.shared.blocking(move |shared| shared.kept_logs.tasks(is_selected)).await
     }
 
     async fn statistics(&self) -> Vec<ContainerStatistics> {
@@ -396,8 +353,7 @@ impl Executor for ContainerExecutor {
     }
 
     async fn node_memory(&self) -> Option<NodeMemory> {
-        let shared = Arc::clone(&self.shared);
-        blocking(move || shared.node_memory()).await
+        self.shared.blocking(Shared::node_memory).await
     }
 
     async fn task_memory(&self) -> BTreeMap<TaskId, u64> {
@@ -520,9 +476,8 @@ fn node_images(store: &ImageStore) -> Vec<NodeImage> {
 async fn remove_container(shared: &Arc<Shared>, id: String) -> Result<(), runtime::Error> {
     let Some(container) = shared.runtime.attach(&id).await? else { return Ok(()) };
     if let Ok(task) = id.parse() {
-        let shared = Arc::clone(shared);
         let log_dir = container.log_dir();
-        blocking(move || shared.kept_logs.keep(task, &log_dir)).await;
+        shared.blocking(move |shared| shared.kept_logs.keep(task, &log_dir)).await;
     }
     container.remove().await
 }

@@ -45,6 +45,7 @@ use crate::health_log::HealthLog;
 use crate::local_options::LocalOptions;
 use crate::plan;
 use crate::problem::Problem;
+use crate::problem::temporary;
 use crate::readiness::{Ports, Sockets};
 use crate::resources::{Resource, pull_images};
 use crate::shared::Shared;
@@ -209,10 +210,8 @@ impl Controller for ContainerController {
                 return self.inner.outcome(&container, &exit).map(drop);
             }
         };
-        match outcome {
-            Ok(()) => Ok(()),
-            Err(why) => Err(self.end_unhealthy(&why).await),
-        }
+        let Err(why) = outcome else { return Ok(()) };
+        Err(self.end_unhealthy(&why).await)
     }
 
     async fn wait(&self) -> Result<Exit, Error> {
@@ -583,10 +582,4 @@ impl Inner {
     fn missing_error(&self) -> Error {
         Error::Ended { cause: TaskCause::Missing, detail: self.id.to_string() }
     }
-}
-
-/// Converts an error of the runtime to a temporary one. The container may still run, and failing
-/// the task would leave it running unnoticed.
-fn temporary(error: runtime::Error) -> Error {
-    Error::temporary(&error)
 }

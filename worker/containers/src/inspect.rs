@@ -22,10 +22,10 @@ use volume::VolumeRequest;
 pub use docker_wire::inspect::*;
 
 use crate::health::{self, Probe};
-use crate::names;
 use crate::plan::{self, Plan};
 use crate::records::Record;
 use crate::shared::Shared;
+use crate::{ContainerExecutor, names};
 
 /// Everything that is known about a container.
 struct Facts {
@@ -42,20 +42,21 @@ struct Facts {
     sandbox: Option<Sandbox>,
 }
 
-impl Shared {
-    /// Describes a container, without its ID and name. `local_image` is the image of a local
-    /// container, which has no record before its first run. `with_size` also measures its files.
-    pub(crate) async fn inspect(
-        self: &Arc<Self>,
-        task: Arc<Task>,
+impl ContainerExecutor {
+    /// Describes the container of a task, without its ID and name. `local_image` is the image of a
+    /// local container, which has no record before its first run; `None` selects the one it was
+    /// created from. `with_size` also measures its files.
+    pub async fn inspect(
+        &self,
+        task: Task,
         container: Container,
         local_image: Option<ImageId>,
         with_size: bool,
     ) -> Result<ContainerDocument, Error> {
-        let sandbox = self.networks.sandbox(task.id);
-        let shared = Arc::clone(self);
+        let sandbox = self.shared.networks.sandbox(task.id);
+        let shared = Arc::clone(&self.shared);
         blocking(move || {
-            let facts = shared.facts(task, container, local_image, sandbox)?;
+            let facts = shared.facts(Arc::new(task), container, local_image, sandbox)?;
             let mut document = facts.describe(&shared);
             if with_size {
                 let upper = facts.dir().join(UPPER_DIR);
@@ -69,7 +70,9 @@ impl Shared {
         })
         .await
     }
+}
 
+impl Shared {
     /// Collects the facts about a container. Blocks.
     fn facts(
         &self,

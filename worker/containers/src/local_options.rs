@@ -106,32 +106,6 @@ impl LinkSettings {
 }
 
 impl LocalOptions {
-    /// Options without shared namespaces.
-    #[must_use]
-    pub fn new(image: ImageId) -> Self {
-        Self {
-            image,
-            keeps_files: false,
-            storage_bytes: None,
-            cgroup_parent: String::new(),
-            annotations: Labels::new(),
-            without_user_namespace: false,
-            is_privileged: false,
-            network: None,
-            links: LinkSettings::default(),
-            pid: Namespace::Own,
-            ipc: Namespace::Own,
-            shares_hostname: false,
-            shares_cgroups: false,
-            stdin_once: None,
-            without_shm: false,
-            system_paths: None,
-            cpu_period_us: None,
-            shell: vec![],
-            terminal_size: None,
-        }
-    }
-
     /// Sets the options for the files and the cgroup, which already apply before the first run.
     pub(crate) fn apply_to_files(&self, spec: &mut RuntimeSpec) {
         spec.keeps_files = self.keeps_files;

@@ -47,8 +47,7 @@ impl Shared {
         container: Container,
         options: LogOptions,
     ) -> LogStream {
-        let shared = Arc::clone(self);
-        let settings = blocking(move || shared.log_record(task)).await;
+        let settings = self.blocking(move |shared| shared.log_record(task)).await;
         match settings.unreadable_driver {
             None => log_stream(container, options, settings.details),
             Some(driver) => Box::pin(stream::iter([Ok(vec![unreadable_notice(&driver)])])),

@@ -10,7 +10,6 @@ use network_services::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf
 use runtime::spec::{Dns, HostEntry};
 use types::container_spec::{DOMAIN_NAME, HostAddress};
 use types::id::short_id;
-use types::network::NetworkTarget;
 use types::{Task, Text};
 
 /// Lines of `/etc/hosts`: those of the spec, then the container's hostname with `own_addresses`,
@@ -102,13 +101,8 @@ pub(crate) fn hostname_or_short_id(task: &Task, hostname: &str) -> String {
 fn host_gateway(task: &Task, sandbox: Option<&Sandbox>) -> Option<IpAddr> {
     match sandbox {
         Some(sandbox) => sandbox.node_address(),
-        None => is_on_host_network(task).then_some(Ipv4Addr::LOCALHOST.into()),
+        None => task.spec.is_on_host_network().then_some(Ipv4Addr::LOCALHOST.into()),
     }
-}
-
-fn is_on_host_network(task: &Task) -> bool {
-    let mut networks = task.spec.networks.iter();
-    networks.any(|network| network.target == NetworkTarget::Host)
 }
 
 /// Content of `/etc/resolv.conf`: the embedded DNS server on user-defined networks, otherwise the
@@ -127,7 +121,7 @@ pub(crate) fn dns_settings(
     let requested = user_resolv_conf(&task.spec.container.dns);
     let conf = if has_embedded_dns {
         ResolvConf::for_sandbox(node_conf, &requested)
-    } else if !is_on_host_network(task) {
+    } else if !task.spec.is_on_host_network() {
         ResolvConf::without_embedded_dns(no_loopback_conf, &requested)
     } else if requested == ResolvConf::default() {
         return None;

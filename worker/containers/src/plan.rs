@@ -153,7 +153,10 @@ fn runtime_spec(
         docker_id: crate::container_id(task.id),
         readonly_rootfs: *read_only,
         mounts: mounts::plan(mounts, task, node)?,
-        capabilities: capability_changes(capability_add, capability_drop)?,
+        capabilities: CapabilityChanges {
+            add: capabilities(capability_add)?,
+            drop: capabilities(capability_drop)?,
+        },
         rlimits: ulimits.iter().map(rlimit).collect::<Result<_, _>>()?,
         resources: resources(&task.spec.resources),
         oom_score_adj: *oom_score_adj,
@@ -265,13 +268,6 @@ fn cwd(dir: &str) -> Result<String, Error> {
         return Ok(String::new());
     }
     check_field("Dir", dir.parse::<WorkingDirectory>()).map(Into::into)
-}
-
-fn capability_changes(
-    add: &BTreeSet<Text<Capability>>,
-    drop: &BTreeSet<Text<Capability>>,
-) -> Result<CapabilityChanges, Error> {
-    Ok(CapabilityChanges { add: capabilities(add)?, drop: capabilities(drop)? })
 }
 
 fn capabilities(names: &BTreeSet<Text<Capability>>) -> Result<Vec<String>, Error> {

@@ -11,6 +11,12 @@ use tokio::time::Instant;
 /// that prints the time would cause a change with each run.
 const CHANGE_PAUSE: Duration = Duration::from_secs(10);
 
+/// Converts an error of the runtime to a temporary one. The container may still run, and failing
+/// the task would leave it running unnoticed.
+pub(crate) fn temporary(error: runtime::Error) -> executor::Error {
+    executor::Error::temporary(&error)
+}
+
 /// The present problem of a container. For its subscribers, an empty text means none.
 #[derive(Default)]
 pub(crate) struct Problem {
@@ -57,11 +63,7 @@ impl Problem {
     /// Clears the problem at once, and notifies subscribers if there was one. The pause since the
     /// last problem continues, so a problem that comes and goes causes few changes too.
     pub(crate) fn clear(&self) {
-        self.text.send_if_modified(|text| {
-            let had_problem = !text.is_empty();
-            text.clear();
-            had_problem
-        });
+        self.text.send_if_modified(|text| !std::mem::take(text).is_empty());
     }
 }
 

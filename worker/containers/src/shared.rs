@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use events::Journal;
 use executor::Contents;
+use futures::future::BoxFuture;
 use image::{ImageId, ImageStore};
 use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
@@ -114,5 +115,14 @@ impl Shared {
     /// The values for placeholders such as `{{.Node.Hostname}}`.
     pub(crate) fn node(&self) -> TaskNode<'_> {
         TaskNode { hostname: &self.hostname, platform: &self.platform }
+    }
+
+    /// Runs `work` with this state on a thread that may block.
+    pub(crate) fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> BoxFuture<'static, T> {
+        let shared = Arc::clone(self);
+        background::blocking(move || work(&shared))
     }
 }

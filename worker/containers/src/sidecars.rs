@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::blocking;
 use executor::Error;
 use futures::future::join_all;
 use runtime::Container;
@@ -25,6 +24,7 @@ use types::stack::STACK_LABEL;
 use types::task::TaskCause;
 use types::{Task, TaskId};
 
+use crate::problem::temporary;
 use crate::shared::Shared;
 
 /// After this time, a guest reports that it waits, or gives up a node that its sidecar has left.
@@ -118,14 +118,13 @@ impl Shared {
     }
 
     async fn stop_guest(self: &Arc<Self>, guest: TaskId) -> Result<(), Error> {
-        let temporary = |error: runtime::Error| Error::temporary(&error);
         let found = self.runtime.attach(guest.as_str()).await.map_err(temporary)?;
         let Some(container) = found else { return Ok(()) };
         if container.exit_status().map_err(temporary)?.is_some() {
             return Ok(());
         }
-        let shared = Arc::clone(self);
-        let Some(record) = blocking(move || shared.records.get(guest)).await else { return Ok(()) };
+        let stored = self.blocking(move |shared| shared.records.get(guest)).await;
+        let Some(record) = stored else { return Ok(()) };
         // Without the note, the exit code would count as its result. It must stop nevertheless.
         if let Err(error) = container.note_shutdown() {
             tracing::warn!(task = %guest, %error, "failed to note the stop of a sidecar");

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::blocking;
 use executor::ContainerStatistics;
 use runtime::Usage;
 use types::TaskId;
@@ -43,8 +42,7 @@ impl Shared {
 
     /// Resource usage by the name of the container. Callers skip names that are not task IDs.
     pub(crate) async fn usages(self: &Arc<Self>) -> BTreeMap<String, Usage> {
-        let shared = Arc::clone(self);
-        let usage = blocking(move || shared.runtime.usage()).await;
+        let usage = self.blocking(|shared| shared.runtime.usage()).await;
         usage.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read the resource usage of containers");
             BTreeMap::new()

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use background::blocking;
 use executor::NodeNetworks as _;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
@@ -46,13 +45,11 @@ impl ContainerExecutor {
                 let later = self.shared.read_counters().await;
                 let sample = Sample::between(&earlier, &later, Timestamp::now());
                 earlier = later.or_routes_of(earlier);
-                let shared = Arc::clone(&self.shared);
-                blocking(move || shared.usage_history.add(&sample)).await;
+                self.shared.blocking(move |shared| shared.usage_history.add(&sample)).await;
             }
         };
         stop.run_until_cancelled(recording).await;
-        let shared = Arc::clone(&self.shared);
-        blocking(move || shared.usage_history.flush()).await;
+        self.shared.blocking(|shared| shared.usage_history.flush()).await;
     }
 }
 
@@ -67,8 +64,7 @@ impl Shared {
             Some((task, TaskCounters { service, cpu: usage.cpu, memory_bytes: usage.memory_bytes }))
         });
         let tasks: BTreeMap<_, _> = tasks.collect();
-        let shared = Arc::clone(self);
-        let machine = blocking(move || machine::measure(&shared.state_dir)).await;
+        let machine = self.blocking(|shared| machine::measure(&shared.state_dir)).await;
         Reading { at: Instant::now(), machine: machine.unwrap_or_default(), tasks, routes }
     }
 }

@@ -4,6 +4,7 @@ use executor::Error;
 use types::TaskId;
 
 use crate::ContainerExecutor;
+use crate::problem::temporary;
 
 impl ContainerExecutor {
     /// Reports to the volume store which containers of an earlier daemon are not running. After a
@@ -49,8 +50,4 @@ impl ContainerExecutor {
             Err(error) => Err(temporary(error)),
         }
     }
-}
-
-fn temporary(error: runtime::Error) -> Error {
-    Error::temporary(&error)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use types::image::Reference;
+use types::image_copies::ImageCopy;
 use types::login::Login;
 use types::node::NodeImage;
 use types::trust::TrustedKey;
@@ -83,6 +84,10 @@ pub trait ImageSources: Send + Sync + 'static {
 
     /// Returns the sources of signatures for an image.
     async fn signature_sources(&self, image: &WantedImage<'_>) -> SignatureSources;
+
+    /// The image that a tag means in the swarm, if this node may read it. Also returns the hostnames
+    /// of the other nodes that have it, if no registry is a substitute for them.
+    async fn tagged(&self, request: TaskId, tag: &Reference) -> Option<(ImageCopy, Vec<String>)>;
 
     /// Waits until the managers have stored the tags of these images, but only for a moment.
     async fn await_stored(&self, images: &[NodeImage]);

@@ -36,7 +36,8 @@ pub struct ImageParts {
 }
 
 /// Protects a layer from removal, even if no image uses it, until the last clone is dropped.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{digest:?}")]
 pub struct LayerPin {
     digest: Digest,
     _pins: Arc<Pins>,
@@ -45,12 +46,6 @@ pub struct LayerPin {
 impl LayerPin {
     pub fn digest(&self) -> Digest {
         self.digest
-    }
-}
-
-impl std::fmt::Debug for LayerPin {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.digest.fmt(f)
     }
 }
 

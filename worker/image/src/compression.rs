@@ -38,47 +38,28 @@ enum Decoder<R: Read> {
 /// Detects the format of `reader` and decompresses it.
 pub fn decompress<R: Read>(reader: R) -> io::Result<Decompressed<R>> {
     let mut input = Input::new(reader);
-    let decoder = match Format::of(input.peek(MAGIC_BYTES)?) {
-        Format::Plain => Decoder::Plain(input),
-        Format::Gzip => Decoder::Gzip(Box::new(GzipReader::new(input))),
-        Format::Zstd => Decoder::Zstd(Box::new(ZstdReader::new(input)?)),
-        Format::Xz => {
+    let magic = input.peek(MAGIC_BYTES)?;
+    let decoder = match magic {
+        [0x1f, 0x8b, ..] => Decoder::Gzip(Box::new(GzipReader::new(input))),
+        // A frame, or a skippable frame (RFC 8878, 3.1), which some builders write first.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            Decoder::Zstd(Box::new(ZstdReader::new(input)?))
+        }
+        [0xfd, b'7', b'z', b'X', b'Z', 0] => {
             let allow_multiple_streams = true;
             let reader = XzReader::new_mem_limit(input, allow_multiple_streams, XZ_MEMORY_KIB_MAX);
             Decoder::Xz(Box::new(reader))
         }
-        Format::Bzip2 => Decoder::Bzip2(Box::new(MultiBzDecoder::new(input))),
-        Format::Lz4 => {
+        [b'B', b'Z', b'h', b'1'..=b'9', ..] => Decoder::Bzip2(Box::new(MultiBzDecoder::new(input))),
+        [0x04, 0x22, 0x4d, 0x18, ..] => {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 "it is compressed with lz4; valid formats are gzip, zstd, xz and bzip2",
             ));
         }
+        _ => Decoder::Plain(input),
     };
     Ok(Decompressed(decoder))
-}
-
-enum Format {
-    Plain,
-    Gzip,
-    Zstd,
-    Xz,
-    Bzip2,
-    Lz4,
-}
-
-impl Format {
-    fn of(magic: &[u8]) -> Self {
-        match magic {
-            [0x1f, 0x8b, ..] => Self::Gzip,
-            // A frame, or a skippable frame (RFC 8878, 3.1), which some builders write first.
-            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
-            [0xfd, b'7', b'z', b'X', b'Z', 0] => Self::Xz,
-            [b'B', b'Z', b'h', b'1'..=b'9', ..] => Self::Bzip2,
-            [0x04, 0x22, 0x4d, 0x18, ..] => Self::Lz4,
-            _ => Self::Plain,
-        }
-    }
 }
 
 impl<R: Read> Decoder<R> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use oci::Digest;
+use oci::manifest::null_as_default;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::container_spec::Healthcheck;
 use types::{Labels, Platform, Timestamp};
@@ -137,15 +138,6 @@ impl History {
 
 fn parse_time(text: Option<&str>) -> Timestamp {
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
-}
-
-/// Reads `null` as an empty value. Go writes it for lists, maps and pointers that are nil.
-pub(crate) fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de> + Default,
-{
-    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Reads the keys of `{"80/tcp": {}}`, Go's encoding of a set.

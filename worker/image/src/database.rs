@@ -234,13 +234,9 @@ impl Database {
     pub(crate) fn take_unreferenced(&mut self, is_pinned: impl Fn(&Digest) -> bool) -> Vec<Digest> {
         let needed: BTreeSet<Digest> =
             self.images.values().flat_map(|image| image.layers.iter().copied()).collect();
-        let layers = self.layers.keys().copied();
-        let unreferenced: Vec<Digest> =
-            layers.filter(|layer| !needed.contains(layer) && !is_pinned(layer)).collect();
-        for layer in &unreferenced {
-            self.layers.remove(layer);
-        }
-        unreferenced
+        let unreferenced =
+            self.layers.extract_if(.., |layer, _| !needed.contains(layer) && !is_pinned(layer));
+        unreferenced.map(|(layer, _)| layer).collect()
     }
 
     /// Removes images whose layers were lost in a power failure. Returns whether there were any.

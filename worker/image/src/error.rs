@@ -15,11 +15,7 @@ use types::image::{Reference, ReferenceError};
 pub enum Error {
     /// A name given by the user or found in an archive is not an image reference.
     #[error("`{name}` is not an image name")]
-    InvalidName {
-        name: String,
-        #[source]
-        source: ReferenceError,
-    },
+    InvalidName { name: String, source: ReferenceError },
     /// A new name has the repository `sha256`, so it could be mistaken for an image ID.
     #[error("the name `{name}` looks like an image ID: use another repository than `sha256`")]
     AmbiguousName { name: Reference },
@@ -31,24 +27,13 @@ pub enum Error {
     #[error("invalid change `{change}`: {reason}")]
     InvalidChange { change: String, reason: String },
     #[error("could not read {what}")]
-    Read {
-        what: String,
-        #[source]
-        source: io::Error,
-    },
+    Read { what: String, source: io::Error },
     #[error("could not write the archive")]
-    Write {
-        #[source]
-        source: io::Error,
-    },
+    Write(#[source] io::Error),
     #[error("{what} is truncated")]
     Truncated { what: String },
     #[error("{what} is damaged: decompression failed")]
-    Damaged {
-        what: String,
-        #[source]
-        source: io::Error,
-    },
+    Damaged { what: String, source: io::Error },
     #[error("{what} is not a tar archive, plain or compressed with gzip, zstd, xz or bzip2")]
     NotTar { what: String },
     #[error("{what} has a damaged tar header: {reason}")]
@@ -91,38 +76,20 @@ pub enum Error {
     #[error(transparent)]
     Manifest(#[from] oci::manifest::Error),
     #[error("{what} is not a valid JSON document")]
-    BadJson {
-        what: String,
-        #[source]
-        source: serde_json::Error,
-    },
+    BadJson { what: String, source: serde_json::Error },
     #[error("{what} is inconsistent: {reason}")]
     Inconsistent { what: String, reason: String },
     #[error("no space left for images: could not {doing} {}", path.display())]
-    NoSpace {
-        doing: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    NoSpace { doing: &'static str, path: PathBuf, source: io::Error },
     #[error("could not {doing} {}", path.display())]
-    Store {
-        doing: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Store { doing: &'static str, path: PathBuf, source: io::Error },
     #[error("the image store {} is in use by another process", dir.display())]
     Locked { dir: PathBuf },
     /// The directory is not empty and has no lock file of a store. Its files are left alone.
     #[error("the directory {} is not empty and not an image store", dir.display())]
     NotAStore { dir: PathBuf },
     #[error("the image database {} is damaged", path.display())]
-    Database {
-        path: PathBuf,
-        #[source]
-        source: serde_json::Error,
-    },
+    Database { path: PathBuf, source: serde_json::Error },
     #[error(
         "the image database {} has version {found}, this release reads up to {known}",
         path.display()

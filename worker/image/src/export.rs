@@ -250,7 +250,7 @@ impl<W: Write> ArchiveWriter<W> {
         let file = File::open(path).map_err(Error::failed_to("open", path))?;
         let metadata = file.metadata().map_err(Error::failed_to("read", path))?;
         let mut header = file_header(metadata.len());
-        self.tar.append_data(&mut header, blob_path(digest), file).map_err(write_error)
+        self.tar.append_data(&mut header, blob_path(digest), file).map_err(Error::Write)
     }
 
     /// Adds a document as a blob, and returns its digest.
@@ -262,11 +262,11 @@ impl<W: Write> ArchiveWriter<W> {
 
     fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
         let mut header = file_header(bytes.len() as u64);
-        self.tar.append_data(&mut header, path, bytes).map_err(write_error)
+        self.tar.append_data(&mut header, path, bytes).map_err(Error::Write)
     }
 
     fn finish(self) -> Result<(), Error> {
-        self.tar.into_inner().and_then(|mut writer| writer.flush()).map_err(write_error)
+        self.tar.into_inner().and_then(|mut writer| writer.flush()).map_err(Error::Write)
     }
 }
 
@@ -295,8 +295,4 @@ fn file_header(size: u64) -> tar::Header {
     header.set_size(size);
     header.set_mode(0o644);
     header
-}
-
-fn write_error(source: std::io::Error) -> Error {
-    Error::Write { source }
 }

@@ -1,15 +1,16 @@
 //! Finds and verifies the images in OCI image layouts and `docker save` archives.
 
+use itertools::Itertools as _;
 use serde::Deserialize;
 
-use oci::manifest::{self, Descriptor, Document, Index, Kind, Manifest};
+use oci::manifest::{self, Descriptor, Document, Index, Kind, Manifest, null_as_default};
 use oci::{Digest, ImageId, printable};
 use types::Platform;
 use types::image::Reference;
 use types::image_tag::Visibility;
 
 use crate::Error;
-use crate::config::{ConfigDocument, null_as_default};
+use crate::config::ConfigDocument;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::spool::{self, Blob, Spool};
@@ -37,12 +38,11 @@ pub(crate) struct NewImage {
 
 impl NewImage {
     fn new(id: ImageId, config: Vec<u8>, document: ConfigDocument) -> Self {
-        let manifests = Vec::new();
         Self {
             id,
             config,
             document,
-            manifests,
+            manifests: Vec::new(),
             names: Vec::new(),
             pulled_as: None,
             visibility: Visibility::Unknown,
@@ -238,12 +238,9 @@ fn is_reordered(first: &[ArchivedLayer], second: &[ArchivedLayer]) -> bool {
     let digests = |layers: &[ArchivedLayer]| -> Vec<Option<Digest>> {
         layers.iter().map(|layer| layer.file.blob().ok().map(|blob| blob.digest)).collect()
     };
-    let sorted_digests = |layers: &[ArchivedLayer]| {
-        let mut sorted = digests(layers);
-        sorted.sort_unstable();
-        sorted
-    };
-    digests(first) != digests(second) && sorted_digests(first) == sorted_digests(second)
+    let first = digests(first);
+    let second = digests(second);
+    first != second && first.iter().sorted().eq(second.iter().sorted())
 }
 
 struct Layout<'a> {

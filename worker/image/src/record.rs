@@ -10,7 +10,7 @@ use types::image::{Reference, ReferenceError};
 use types::image_tag::{TagOrigin, Visibility};
 use types::trust::Signature;
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
     pub(crate) created: Timestamp,
     /// The paths that it declares with `VOLUME`. Opening the store reads them from its configuration.

@@ -478,11 +478,6 @@ fn imported_config(
         os: options.platform.os.clone(),
         config: changes.config,
         rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![layer.digest] },
-        history: vec![History {
-            created,
-            created_by: String::new(),
-            comment: changes.message,
-            empty_layer: false,
-        }],
+        history: vec![History { created, comment: changes.message, ..History::default() }],
     }
 }

@@ -3,7 +3,7 @@
 
 mod damage;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fs::File;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -328,10 +328,6 @@ impl Pins {
         Self { dir, layers: Vec::new() }
     }
 
-    pub(crate) fn contains(&self, layer: Digest) -> bool {
-        self.layers.contains(&layer)
-    }
-
     /// Protects a layer. Returns false if the layer does not exist.
     pub(crate) fn pin(&mut self, layer: Digest) -> bool {
         let mut state = self.dir.state();
@@ -345,7 +341,7 @@ impl Pins {
 
     /// Like [`Self::pin`], but does nothing for a layer that these pins already protect.
     pub(crate) fn pin_once(&mut self, layer: Digest) -> bool {
-        self.contains(layer) || self.pin(layer)
+        self.layers.contains(&layer) || self.pin(layer)
     }
 
     pub(crate) fn pin_in_advance(&mut self, layer: Digest) {
@@ -410,14 +406,10 @@ fn add_image(database: &mut Database, image: &mut NewImage) {
         data_variables: data_variables(&image.document.config.env),
         layers: image.diff_ids().to_vec(),
         digests: digests.collect(),
-        rebuilt_config: None,
-        signatures: vec![],
         repo_digests: Some(vec![]),
         parent: image.parent,
-        tagged_at: None,
-        origins: BTreeMap::new(),
         visibility: image.visibility,
-        was_kept: false,
+        ..ImageRecord::default()
     };
     // An image is pulled by the digest of its outermost index, or else of its manifest.
     let outermost = record.digests.first().copied();

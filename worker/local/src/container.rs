@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use containers::container_id;
 use image::ImageId;
+pub use selection::container::State;
 use serde::{Deserialize, Serialize};
 use types::container_spec::{MountKind, Signal};
 use types::id::short_id;
@@ -116,18 +117,6 @@ pub(crate) enum Activity {
     Dead,
     /// The container no longer exists.
     Removed,
-}
-
-/// State of a container, as in Docker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    Created,
-    Running,
-    Paused,
-    Restarting,
-    Exited,
-    Removing,
-    Dead,
 }
 
 impl LocalContainer {

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use background::TaskGroup;
+use background::{TaskGroup, blocking};
 use containers::{ContainerExecutor, container_id};
 use files::failed_to;
+use image::{ImageConfig, ImageId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use types::{Event, TaskId};
@@ -167,6 +168,12 @@ impl LocalContainers {
         let executor = &self.shared.executor;
         let event = executor.event(&container.task(), Some(container.image), action);
         executor.report(add_attributes(event));
+    }
+
+    /// `None` if the image cannot be read.
+    pub(crate) async fn image_config(&self, image: ImageId) -> Option<ImageConfig> {
+        let images = self.shared.executor.images().clone();
+        blocking(move || images.config(&image).ok()).await
     }
 
     /// Runs a future in the background until it ends or the daemon stops.

@@ -8,7 +8,6 @@ mod variables;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use background::blocking;
 use containers::LinkSettings;
 use network_services::{ContainerNetworks, split_link};
 use runtime::spec::HostEntry;
@@ -127,9 +126,7 @@ impl LocalContainers {
         for (alias, target) in self.bridge_links(container) {
             let Some(host_entry) = self.host_entry(alias, &target) else { continue };
             if has_variables {
-                let images = self.shared.executor.images().clone();
-                let image = target.image;
-                let config = blocking(move || images.config(&image)).await;
+                let config = self.image_config(target.image).await;
                 let link =
                     variables::Link { owner: &container.name, alias, address: host_entry.address };
                 settings.env.extend(link.variables(&target.spec, &config.unwrap_or_default().env));

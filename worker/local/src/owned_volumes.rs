@@ -1,6 +1,5 @@
 //! Local containers that write to the volume of a service.
 
-use background::blocking;
 use containers::container_id;
 use image::ImageId;
 use types::ContainerSpec;
@@ -85,9 +84,8 @@ impl LocalContainers {
 
     /// An image that cannot be read cannot start either.
     async fn has_pgdata(&self, image: ImageId) -> bool {
-        let images = self.shared.executor.images().clone();
-        let config = blocking(move || images.config(&image)).await;
-        config.is_ok_and(|config| config.env.iter().any(|entry| entry.starts_with("PGDATA=")))
+        let config = self.image_config(image).await;
+        config.is_some_and(|config| config.env.iter().any(|entry| entry.starts_with("PGDATA=")))
     }
 
     /// The error for a key of `--volumes-from` that names a task.

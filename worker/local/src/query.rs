@@ -113,10 +113,8 @@ impl LocalContainers {
         container: &LocalContainer,
         selection: &prune::Selection<'_>,
     ) -> bool {
-        let images = self.shared.executor.images().clone();
-        let image = container.image;
-        let config = blocking(move || images.config(&image)).await;
-        if config.is_err() && selection.filters().values("label!").next().is_some() {
+        let config = self.image_config(container.image).await;
+        if config.is_none() && selection.filters().values("label!").next().is_some() {
             // The unreadable image may have a label that a `label!` filter excludes from pruning.
             return false;
         }

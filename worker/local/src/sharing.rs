@@ -1,6 +1,6 @@
 //! The options of a run, above all the namespaces that it shares with the node or other containers.
 
-use containers::{LocalOptions, SharedNetwork};
+use containers::{LinkSettings, LocalOptions, SharedNetwork};
 use runtime::spec::{Namespace, TerminalSize};
 use types::local::{ConsoleSize, HostMode, IpcMode, LocalSpec, NetworkMode, PidMode};
 
@@ -132,6 +132,7 @@ pub(crate) fn independent_options(container: &LocalContainer) -> LocalOptions {
         runtime: _,
     } = &container.spec;
     LocalOptions {
+        image: container.image,
         keeps_files: !auto_remove,
         storage_bytes: (*storage_bytes > 0).then_some(*storage_bytes),
         cgroup_parent: cgroup_parent.trim_matches('/').to_owned(),
@@ -147,7 +148,10 @@ pub(crate) fn independent_options(container: &LocalContainer) -> LocalOptions {
         terminal_size: console_size
             .map(|ConsoleSize { rows, columns }| TerminalSize { rows, columns }),
         shares_hostname: *uts_mode == HostMode::Host,
-        ..LocalOptions::new(container.image)
+        network: None,
+        links: LinkSettings::default(),
+        pid: Namespace::Own,
+        ipc: Namespace::Own,
     }
 }
 

@@ -1,7 +1,6 @@
 //! Plans the changes from the observed to the desired kernel state.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -11,24 +10,36 @@ use crate::state::{KernelState, Link, LinkKind, LinkName};
 
 /// A change of the kernel state. `PortMac` is a forwarding database (FDB) entry of a bridge port,
 /// and `TunnelMac` one of a VXLAN device, with the address of the remote node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum Change {
+    #[display("remove link {_0}")]
     DeleteLink(LinkName),
+    #[display("add link {_0}")]
     AddLink(LinkName, Link),
     /// Sets all mutable attributes of a link.
+    #[display("set up link {_0}")]
     SetLink(LinkName, Link),
+    #[display("remove address {_1} dev {_0}")]
     DeleteAddress(LinkName, IpNet),
+    #[display("add address {_1} dev {_0}")]
     AddAddress(LinkName, IpNet),
+    #[display("remove FDB entry {} dev {_0}", mac_text(_1))]
     DeletePortMac(LinkName, Mac),
+    #[display("add FDB entry {} dev {_0}", mac_text(_1))]
     AddPortMac(LinkName, Mac),
+    #[display("remove FDB entry {} dst {_2} dev {_0}", mac_text(_1))]
     DeleteTunnelMac(LinkName, Mac, IpAddr),
+    #[display("add FDB entry {} dst {_2} dev {_0}", mac_text(_1))]
     AddTunnelMac(LinkName, Mac, IpAddr),
+    #[display("remove neighbor {_1} dev {_0}")]
     DeleteNeighbor(LinkName, IpAddr),
+    #[display("add neighbor {_1} lladdr {} dev {_0}", mac_text(_2))]
     AddNeighbor(LinkName, IpAddr, Mac),
 }
 
 /// Kind of a difference, for metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum ChangeKind {
     /// Links and their attributes.
     Link,
@@ -52,19 +63,6 @@ impl ChangeKind {
         Self::Filter,
         Self::Container,
     ];
-}
-
-impl fmt::Display for ChangeKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Link => "link",
-            Self::Address => "address",
-            Self::Forwarding => "forwarding",
-            Self::Neighbor => "neighbor",
-            Self::Filter => "filter",
-            Self::Container => "container",
-        })
-    }
 }
 
 impl Change {
@@ -93,34 +91,6 @@ impl Change {
             | Self::DeleteTunnelMac(..)
             | Self::AddTunnelMac(..) => ChangeKind::Forwarding,
             Self::DeleteNeighbor(..) | Self::AddNeighbor(..) => ChangeKind::Neighbor,
-        }
-    }
-}
-
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::DeleteLink(link) => write!(f, "remove link {link}"),
-            Self::AddLink(link, _) => write!(f, "add link {link}"),
-            Self::SetLink(link, _) => write!(f, "set up link {link}"),
-            Self::DeleteAddress(link, address) => write!(f, "remove address {address} dev {link}"),
-            Self::AddAddress(link, address) => write!(f, "add address {address} dev {link}"),
-            Self::DeletePortMac(link, mac) => {
-                write!(f, "remove FDB entry {} dev {link}", mac_text(mac))
-            }
-            Self::AddPortMac(link, mac) => write!(f, "add FDB entry {} dev {link}", mac_text(mac)),
-            Self::DeleteTunnelMac(link, mac, node) => {
-                write!(f, "remove FDB entry {} dst {node} dev {link}", mac_text(mac))
-            }
-            Self::AddTunnelMac(link, mac, node) => {
-                write!(f, "add FDB entry {} dst {node} dev {link}", mac_text(mac))
-            }
-            Self::DeleteNeighbor(link, address) => {
-                write!(f, "remove neighbor {address} dev {link}")
-            }
-            Self::AddNeighbor(link, address, mac) => {
-                write!(f, "add neighbor {address} lladdr {} dev {link}", mac_text(mac))
-            }
         }
     }
 }

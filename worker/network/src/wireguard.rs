@@ -9,7 +9,6 @@
 //! key as soon as they have received the new order of its keys.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -44,10 +43,12 @@ const PEERS_MAX: usize = 256;
 const KEEPALIVE_SECS: u16 = u16::MAX;
 
 /// The implementation of WireGuard that encrypts the traffic between nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
 pub enum Wireguard {
+    #[display("kernel")]
     Kernel,
     #[default]
+    #[display("user space")]
     UserSpace,
 }
 
@@ -63,15 +64,6 @@ impl Wireguard {
                 Self::UserSpace
             }
         }
-    }
-}
-
-impl fmt::Display for Wireguard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Kernel => "kernel",
-            Self::UserSpace => "user space",
-        })
     }
 }
 

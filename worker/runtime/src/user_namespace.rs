@@ -6,7 +6,6 @@
 //! The container's first process prepares the container with the privileges of the host, and enters
 //! the user namespace last. Until then, its new files belong to the container's root user.
 
-use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::str::FromStr;
 
@@ -26,7 +25,8 @@ use crate::syscall::{self, Forked, MountAttributes, Scope, mount_setattr};
 use crate::user::ID_MAX;
 
 /// Host IDs of the users and groups in containers: ID 0 of a container is the first one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{start}:{count}")]
 pub struct IdRange {
     start: u32,
     count: u32,
@@ -70,12 +70,6 @@ impl FromStr for IdRange {
                 "it must be `default`, or START:COUNT with at least {COUNT_MIN} IDs from {START_MIN} to {ID_MAX}"
             )),
         }
-    }
-}
-
-impl fmt::Display for IdRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.start, self.count)
     }
 }
 

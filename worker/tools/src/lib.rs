@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::blocking;
 use failure::chain;
 use image::ImageStore;
 use image_transfer::ImagePuller;
@@ -171,18 +170,7 @@ impl Tools {
     /// The first call removes the containers of an earlier daemon.
     async fn runtime(&self) -> Result<&Runtime, Error> {
         let open = async || {
-            let options = self.options.clone();
-            let opened = blocking(move || {
-                let runtime = Runtime::new(options)?;
-                runtime.remove_unfinished()?;
-                runtime.list().map(|leftovers| (runtime, leftovers))
-            });
-            let (runtime, leftovers) = opened.await?;
-            for id in leftovers {
-                if let Some(container) = runtime.attach(&id).await? {
-                    container.remove().await?;
-                }
-            }
+            let runtime = Runtime::open_empty(self.options.clone()).await?;
             drop(std::fs::remove_dir_all(&self.files_dir)); // It is usually missing.
             Ok::<_, runtime::Error>(runtime)
         };

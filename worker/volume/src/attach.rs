@@ -377,7 +377,7 @@ impl Shared {
                     let user = state.users.get(copier);
                     let name = user.map_or_else(|| copier.to_string(), |user| user.name.clone());
                     let reason = format!("task {name} copies the files of its image to it");
-                    return Err(Error::Busy { volume: volume.name.clone(), reason });
+                    return Err(Error::busy(&volume.name, reason));
                 }
                 None => {}
             }

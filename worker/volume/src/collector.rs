@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 
 type MakeRoom = dyn Fn(u64) + Send + Sync;
 
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Collector {{ .. }}")]
 pub(crate) struct Collector(OnceLock<Box<MakeRoom>>);
 
 impl Collector {
@@ -17,11 +18,5 @@ impl Collector {
         if let Some(make_room) = self.0.get() {
             make_room(bytes);
         }
-    }
-}
-
-impl std::fmt::Debug for Collector {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Collector").finish_non_exhaustive()
     }
 }

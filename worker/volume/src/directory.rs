@@ -311,8 +311,12 @@ fn is_newer(bytes: &[u8]) -> bool {
     stored.is_ok_and(|stored| stored.version.is_some_and(|version| version > VERSION))
 }
 
-fn sync_file_system(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_file_system(path: &Path) -> io::Result<()> {
     Ok(rustix::fs::syncfs(std::fs::File::open(path)?)?)
+}
+
+fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
+    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
 pub(crate) fn save_json(path: &Path, value: &impl serde::Serialize) -> Result<(), FileError> {

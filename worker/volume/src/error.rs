@@ -105,6 +105,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn busy(volume: &str, reason: impl Into<String>) -> Self {
+        Self::Busy { volume: volume.to_owned(), reason: reason.into() }
+    }
+
     /// Whether the operation can succeed later without a change.
     pub fn is_temporary(&self) -> bool {
         matches!(

@@ -121,8 +121,7 @@ impl VolumeStore {
                 continue;
             }
             if state.is_in_use(name) || state.reserved.contains_key(name) {
-                let reason = "it is still in use".to_owned();
-                return Err(Error::Busy { volume: name.clone(), reason });
+                return Err(Error::busy(name, "it is still in use"));
             }
             if let Some(volume) = state.volumes.get_mut(name) {
                 volume.fence = Some(Fence { id, is_incoming: false });
@@ -195,10 +194,7 @@ impl VolumeStore {
     fn set_aside(&self, name: &str, id: u64, is_return: bool) -> Result<(), Error> {
         let mut state = self.shared.lock();
         if state.is_in_use(name) || state.reserved.contains_key(name) {
-            return Err(Error::Busy {
-                volume: name.to_owned(),
-                reason: "it is still in use".to_owned(),
-            });
+            return Err(Error::busy(name, "it is still in use"));
         }
         let Some(present) = state.volumes.get(name).cloned() else { return Ok(()) };
         // No container may start with the volume while it gets its new name.

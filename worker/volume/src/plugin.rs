@@ -110,37 +110,34 @@ impl Plugins {
         name: &str,
         options: &Labels,
     ) -> Result<bool, Error> {
-        let operation = "create a volume";
-        let plugin = self.plugin(driver, operation).await?;
+        let plugin = self.plugin(driver, "create a volume").await?;
         let no_args = Labels::new();
         let PluginOptions { change_timeout, query_timeout, .. } = self.options;
         // A managed plugin declares its interfaces in its configuration, so it need not support
         // `Plugin.Activate`.
         if plugin.managed.is_none() {
-            let activated =
-                plugin.call("Plugin.Activate", &no_args, operation, query_timeout).await?;
+            let activated = plugin.call("Plugin.Activate", &no_args, query_timeout).await?;
             if !activated.implements.iter().any(|interface| interface == "VolumeDriver") {
-                return Err(plugin.failed(operation, "it is not a volume driver"));
+                return Err(plugin.failed("it is not a volume driver"));
             }
         }
         let call = VolumeCall { name, task_id: None, opts: Some(options) };
         if !plugin.has_volume(name, query_timeout).await? {
-            plugin.call("VolumeDriver.Create", &call, operation, change_timeout).await?;
+            plugin.call("VolumeDriver.Create", &call, change_timeout).await?;
         }
         // Old plugins lack this request, so an error means that the volume is not shared.
-        let capabilities =
-            plugin.call("VolumeDriver.Capabilities", &no_args, operation, query_timeout).await;
+        let capabilities = plugin.call("VolumeDriver.Capabilities", &no_args, query_timeout).await;
         Ok(capabilities.is_ok_and(|response| response.capabilities.scope == "global"))
     }
 
     /// Mounts a volume for the task `id`. Returns the directory with its files.
     pub(crate) async fn mount(&self, driver: &str, name: &str, id: &str) -> Result<PathBuf, Error> {
-        let operation = "mount a volume";
-        let plugin = self.plugin(driver, operation).await?;
+        let plugin = self.plugin(driver, "mount a volume").await?;
+        let call = VolumeCall { name, task_id: Some(id), opts: None };
         let response =
-            self.call_for_volume(&plugin, "VolumeDriver.Mount", name, Some(id), operation).await?;
+            plugin.call("VolumeDriver.Mount", &call, self.options.change_timeout).await?;
         let path = PathBuf::from(response.mountpoint.unwrap_or_default());
-        let reject = |reason: &str| Err(plugin.failed(operation, &format!("{path:?} {reason}")));
+        let reject = |reason: &str| Err(plugin.failed(&format!("{path:?} {reason}")));
         if !path.is_absolute()
             || path.components().any(|component| component == Component::ParentDir)
         {
@@ -157,10 +154,9 @@ impl Plugins {
     }
 
     pub(crate) async fn unmount(&self, driver: &str, name: &str, task: &str) -> Result<(), Error> {
-        let operation = "unmount a volume";
-        let plugin = self.plugin(driver, operation).await?;
-        self.call_for_volume(&plugin, "VolumeDriver.Unmount", name, Some(task), operation).await?;
-        Ok(())
+        let plugin = self.plugin(driver, "unmount a volume").await?;
+        let call = VolumeCall { name, task_id: Some(task), opts: None };
+        plugin.call("VolumeDriver.Unmount", &call, self.options.change_timeout).await.map(drop)
     }
 
     pub(crate) async fn remove(&self, driver: &str, name: &str) -> Result<(), Error> {
@@ -168,10 +164,9 @@ impl Plugins {
             // After `plugin rm --force`, only the name of the volume is left.
             return Ok(());
         }
-        let operation = "remove a volume";
-        let plugin = self.plugin(driver, operation).await?;
-        self.call_for_volume(&plugin, "VolumeDriver.Remove", name, None, operation).await?;
-        Ok(())
+        let plugin = self.plugin(driver, "remove a volume").await?;
+        let call = VolumeCall { name, task_id: None, opts: None };
+        plugin.call("VolumeDriver.Remove", &call, self.options.change_timeout).await.map(drop)
     }
 
     /// Makes a request. If it fails because a managed plugin has forgotten the volume, as after its
@@ -209,18 +204,6 @@ impl Plugins {
         matches!(plugin.has_volume(name, self.options.query_timeout).await, Ok(false))
     }
 
-    async fn call_for_volume(
-        &self,
-        plugin: &Plugin<'_>,
-        method: &str,
-        name: &str,
-        task_id: Option<&str>,
-        operation: &'static str,
-    ) -> Result<Response, Error> {
-        let call = VolumeCall { name, task_id, opts: None };
-        plugin.call(method, &call, operation, self.options.change_timeout).await
-    }
-
     /// Finds a plugin, and waits if it is starting. `operation` follows "failed to" in errors.
     async fn plugin<'a>(
         &self,
@@ -233,13 +216,14 @@ impl Plugins {
             Some(managed) => managed.socket.clone(),
             None => discovery::socket(&self.options, name).map_err(to_error)?,
         };
-        Ok(Plugin { name, socket, managed })
+        Ok(Plugin { name, operation, socket, managed })
     }
 }
 
 /// A plugin. Each request uses its own connection, so that a restarted plugin is found.
 struct Plugin<'a> {
     name: &'a str,
+    operation: &'static str,
     socket: PathBuf,
     managed: Option<ManagedPlugin>,
 }
@@ -250,17 +234,14 @@ impl Plugin<'_> {
         &self,
         method: &str,
         request: &impl Serialize,
-        operation: &'static str,
         limit: Duration,
     ) -> Result<Response, Error> {
         let body = serde_json::to_vec(request).expect("names and options become JSON");
-        let response = self
-            .send_within(limit, method, body)
-            .await
-            .map_err(|reason| self.failed(operation, &reason))?;
+        let response =
+            self.send_within(limit, method, body).await.map_err(|reason| self.failed(&reason))?;
         match response.err.as_deref() {
             None | Some("") => Ok(response),
-            Some(reason) => Err(self.failed(operation, reason)),
+            Some(reason) => Err(self.failed(reason)),
         }
     }
 
@@ -271,7 +252,7 @@ impl Plugin<'_> {
         let response = self
             .send_within(limit, "VolumeDriver.Get", body)
             .await
-            .map_err(|reason| self.failed("find a volume", &reason))?;
+            .map_err(|reason| failed(self.name, "find a volume", &reason))?;
         Ok(response.volume.is_some() && response.err.is_none_or(|reason| reason.is_empty()))
     }
 
@@ -311,8 +292,8 @@ impl Plugin<'_> {
         }
     }
 
-    fn failed(&self, operation: &'static str, reason: &str) -> Error {
-        failed(self.name, operation, reason)
+    fn failed(&self, reason: &str) -> Error {
+        failed(self.name, self.operation, reason)
     }
 }
 

@@ -39,7 +39,7 @@ impl Purpose {
             Self::PausedExport | Self::QuietExport | Self::Export => "exported",
             Self::Send(_) | Self::Receive(_) => "moved",
         };
-        Error::Busy { volume: volume.to_owned(), reason: format!("it is being {activity}") }
+        Error::busy(volume, format!("it is being {activity}"))
     }
 }
 

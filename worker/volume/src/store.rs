@@ -179,7 +179,7 @@ impl State {
         if self.has_forgotten_move(volume) {
             let reason = "the managers no longer know its move: if this is the valid copy, export \
                           it and import it with --replace, otherwise remove it";
-            return Err(Error::Busy { volume: name.to_owned(), reason: reason.to_owned() });
+            return Err(Error::busy(name, reason));
         }
         volume.check_unfenced()
     }

@@ -155,10 +155,7 @@ impl Volume {
     pub(crate) fn check_unfenced(&self) -> Result<(), Error> {
         let Some(fence) = self.fence else { return Ok(()) };
         let direction = if fence.is_incoming { "from" } else { "to" };
-        Err(Error::Busy {
-            volume: self.name.clone(),
-            reason: format!("it is being moved {direction} another node"),
-        })
+        Err(Error::busy(&self.name, format!("it is being moved {direction} another node")))
     }
 
     /// Fails unless its files are in the node's own directory of volumes.

@@ -51,7 +51,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         // The manual comes first, so that a broken link is reported before the long build.
         docs::pack(staging)?;
         for release in &releases {
-            super::create(release, staging)?;
+            super::pack_and_check(&super::build_programs(release)?, staging, release)?;
         }
         macos_toolchain.iter().try_for_each(|toolchain| site.add_macos_client(toolchain, staging))
     })?;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
 use super::skips;
 use crate::circles::text_before;
@@ -129,9 +129,7 @@ impl Results {
                 |Skipped { test, reason, .. }| format!("{test} must run with CI=true: {reason}"),
             );
         let failed: Vec<String> = self.failed.iter().cloned().chain(missing).collect();
-        if !failed.is_empty() {
-            bail!("failed tests:\n  {}", failed.join("\n  "));
-        }
+        ensure!(failed.is_empty(), "failed tests:\n  {}", failed.join("\n  "));
         Ok(())
     }
 }

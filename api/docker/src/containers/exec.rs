@@ -79,8 +79,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 pub(crate) async fn start(mut request: Request) -> Answer {
     let options: ExecStart = request.json().await?;
     let exec = find(&request)?;
-    let api = Arc::clone(&request.api);
-    let target = Target::find(Arc::clone(&api), request.origin, exec.container_id.clone()).await?;
+    let target = Target::find(&request, exec.container_id.clone()).await?;
     let container = target.describe().await?;
     container.check_running()?;
     container.check_responsive()?;
@@ -93,7 +92,7 @@ pub(crate) async fn start(mut request: Request) -> Answer {
         is_framed: !options.tty, // Without a terminal, Docker multiplexes stdout and stderr.
         detach_keys: config.tty.then_some(keys),
     };
-    let permit = api.containers.reserve_session()?;
+    let permit = request.api.containers.reserve_session()?;
     let run = Run::begin(exec)?;
     if let Some(size) = session::console_size(options.console_size) {
         run.exec.size.send_replace(Some(size));
@@ -212,8 +211,7 @@ impl Drop for Run {
 pub(crate) async fn resize(request: Request) -> Answer {
     let exec = find(&request)?;
     let size = session::terminal_size(&request.query)?;
-    let api = Arc::clone(&request.api);
-    let target = Target::find(api, request.origin, exec.container_id.clone()).await?;
+    let target = Target::find(&request, exec.container_id.clone()).await?;
     target.describe().await?.check_running()?;
     exec.size.send_replace(Some(size));
     Ok(empty(StatusCode::OK))
@@ -222,8 +220,7 @@ pub(crate) async fn resize(request: Request) -> Answer {
 pub(crate) async fn inspect(request: Request) -> Answer {
     let exec = find(&request)?;
     // An exec instance vanishes with its container. Other errors do not prevent the answer.
-    let found =
-        Target::find(Arc::clone(&request.api), request.origin, exec.container_id.clone()).await;
+    let found = Target::find(&request, exec.container_id.clone()).await;
     if found.is_err_and(|error| error.status == StatusCode::NOT_FOUND) {
         return Err(no_such_exec(&request));
     }

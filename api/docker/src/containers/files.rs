@@ -3,7 +3,6 @@
 
 use std::future::ready;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -196,8 +195,7 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
     let mut config: NewContainer =
         refused::reject_or_decode(request.object().await?, refused::COMMIT)?;
     let query = &request.query;
-    let key = query.get("container").to_owned();
-    let target = Target::find(Arc::clone(&request.api), request.origin, key).await?;
+    let target = Target::find(&request, query.get("container").to_owned()).await?;
     let lines = query.all("changes").flat_map(str::lines);
     let change_lines = lines.filter(|line| !line.trim().is_empty()).map(str::to_owned);
     let commit = Commit {

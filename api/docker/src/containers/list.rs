@@ -1,7 +1,6 @@
 //! Lists the containers of this machine.
 
-use std::collections::BTreeMap;
-
+use itertools::Itertools as _;
 use selection::container::Selection;
 use types::Timestamp;
 
@@ -40,10 +39,8 @@ pub(crate) async fn summaries(
     let selected = api.machine.containers.select(selection, with_size).await?;
     let now = Timestamp::now();
     // As in Docker, each `--link` to a container is one more name of it.
-    let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (name, linked) in api.machine.containers.link_names() {
-        link_names.entry(linked.container_id()).or_default().push(name);
-    }
+    let links = api.machine.containers.link_names().into_iter();
+    let mut link_names = links.map(|(name, linked)| (linked.container_id(), name)).into_group_map();
     let summaries = selected.into_iter().map(|(container, document)| {
         let names = link_names.remove(&container.id).unwrap_or_default();
         ContainerSummary::new(container, &names, document, with_size, now)

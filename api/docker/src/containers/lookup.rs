@@ -110,24 +110,24 @@ impl Description {
 impl Target {
     /// The container in the path of a request.
     pub(super) async fn of(request: &Request) -> Result<Self, Error> {
-        let key = request.key().to_owned();
-        Self::find(Arc::clone(&request.api), request.origin, key).await
+        Self::find(request, request.key().to_owned()).await
     }
 
     /// Finds a container by name or ID. Unlike `swarmctl`, this accepts neither the name of a
     /// service nor the ID of a task: `docker inspect` tries containers first, and would never show
     /// these objects.
-    pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
+    pub(super) async fn find(request: &Request, key: String) -> Result<Self, Error> {
+        let Request { api, origin, .. } = request;
         // Users of the Unix socket and remote operators see all containers, readers only tasks.
         let sees_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
         let local = if sees_local { api.machine.containers.find_local(&key)? } else { None };
         let id = match &local {
             Some(found) => Some(found.id),
             // Docker shows the names of containers with a leading slash.
-            None => find_task(&api, key.trim_start_matches('/')).await?,
+            None => find_task(api, key.trim_start_matches('/')).await?,
         };
         let id = id.ok_or_else(|| Error::not_found(format!("No such container: {key}")))?;
-        Ok(Self { id, key, local, api, origin })
+        Ok(Self { id, key, local, api: Arc::clone(api), origin: *origin })
     }
 
     /// The ID of a local container. Fails for a task, which only the managers change.

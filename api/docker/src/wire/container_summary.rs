@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use docker_wire::inspect::{ContainerDocument, EndpointSettings, MountPoint};
+use itertools::Itertools as _;
 use selection::container::Container;
 use serde::Serialize;
 use types::network::PublishedPort;
@@ -96,13 +97,11 @@ impl ContainerSummary {
         // As in Docker, an argument with a space is quoted.
         let quote =
             |word: &String| if word.contains(' ') { format!("'{word}'") } else { word.clone() };
-        let mut names: Vec<String> =
-            link_names.iter().chain([&container.name]).map(|name| format!("/{name}")).collect();
-        names.sort_unstable();
+        let names = link_names.iter().chain([&container.name]).map(|name| format!("/{name}"));
         let health = document.state.health.as_ref();
         Self {
-            names,
-            command: container.command.iter().map(quote).collect::<Vec<_>>().join(" "),
+            names: names.sorted().collect(),
+            command: container.command.iter().map(quote).join(" "),
             created: container.created.since(Timestamp::default()).as_secs(),
             ports: container.ports.iter().flat_map(port_entries).collect(),
             size_rw: with_size.then_some(container.size_bytes),

@@ -22,7 +22,7 @@ mod convert;
 mod delivery;
 mod shells;
 
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 
 use background::on_thread;
 use proto::SHELL_KEY;
@@ -39,6 +39,7 @@ use types::deployer::Confinement;
 use worker_api::MachineApi;
 use worker_api::builds::{Builder, Client as _, Error, KeptCache, StepState};
 
+use crate::chunks::{CHUNK_BYTES, ChunkWriter};
 use crate::responder::Responder;
 use crate::service::{Reply, service};
 use crate::streams::{RESPONSES_MAX, exec};
@@ -48,8 +49,6 @@ use client::RemoteClient;
 use delivery::Delivery;
 use shells::{Shell, Shells};
 
-/// Maximum size in bytes of the chunks in which archives and cached steps are sent.
-const CHUNK_BYTES: usize = 256 << 10;
 /// The number of the step that shows a wait. The builder, which counts upward, never reaches it.
 const WAITING_STEP: u32 = u32::MAX;
 
@@ -103,8 +102,7 @@ async fn build(
     let mut requests = request.into_inner();
     let first = requests.message().await?.and_then(|message| message.request);
     let Some(Part::Start(start)) = first else {
-        let problem = "the first message must describe the build";
-        return Err(Status::invalid_argument(problem));
+        return Err(Status::invalid_argument("the first message must describe the build"));
     };
     if start.allows_insecure && !is_local_client {
         let problem = "security.insecure is only allowed on the socket of the node that builds";
@@ -185,7 +183,7 @@ async fn read_step(
     Ok(state.responder.respond(|responses| async move {
         let message = |data| wire::ReadStepResponse { data };
         let sent = send_output(responses, message, move |out| builder.write_step(key, out));
-        sent.await.map_err(|error| internal_status(&error))?;
+        sent.await.map_err(|error| Status::internal(failure::chain(&error)))?;
         Ok(None)
     }))
 }
@@ -209,10 +207,6 @@ async fn prune(state: &State, request: wire::PruneRequest) -> Reply<wire::PruneR
     Ok(wire::PruneResponse { reclaimed_bytes })
 }
 
-fn internal_status(error: &Error) -> Status {
-    Status::internal(failure::chain(error))
-}
-
 /// Runs `write` on its own thread, and sends its output in chunks, each wrapped by `message`.
 async fn send_output<T: Send + 'static>(
     responses: mpsc::Sender<Result<T, Status>>,
@@ -220,28 +214,9 @@ async fn send_output<T: Send + 'static>(
     write: impl FnOnce(&mut dyn Write) -> Result<(), Error> + Send + 'static,
 ) -> Result<(), Error> {
     let sending = on_thread(move || {
-        let send = |data| responses.blocking_send(Ok(message(data))).is_ok();
-        let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(send));
+        let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { responses, message });
         write(&mut out)?;
         out.flush().map_err(|error| Error::Client(error.to_string()))
     });
     sending.await
-}
-
-/// Passes written bytes to a function, which returns whether the client is still connected.
-struct ChunkWriter<F>(F);
-
-impl<F: Fn(Vec<u8>) -> bool> Write for ChunkWriter<F> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let part = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        if part.is_empty() || self.0(part.to_vec()) {
-            Ok(part.len())
-        } else {
-            Err(io::ErrorKind::ConnectionAborted.into())
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

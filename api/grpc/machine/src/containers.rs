@@ -3,20 +3,24 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use proto::CONTAINER_KEY;
 use proto::containers as wire;
 use proto::containers::containers_server::Containers as ContainersRpc;
 use proto::logs::{LogLine, LogStream};
 use proto::rpc::{Responses, Streaming};
 use tokio::time::{MissedTickBehavior, interval};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 use types::Timestamp;
 use types::container_spec::Signal;
 use worker_api::containers::{Containers, StatisticsQuery, StopOptions, Usage, WaitCondition};
 
+use crate::responder::Responder;
 use crate::service::{Reply, service};
 use crate::status;
-use crate::streams::{ExitCode, Streams};
+use crate::streams::attach::attach;
+use crate::streams::exec::exec;
+use crate::streams::files::{get_file, list_changes, read_files, write_files};
+use crate::streams::forward::forward;
+use crate::streams::{RESPONSES_MAX, Streams, selected_key};
 
 /// A request extension for clients that may not control this machine. They only see the containers
 /// of tasks, and no local containers.
@@ -30,16 +34,8 @@ pub struct ContainersService(Streams);
 impl ContainersService {
     #[must_use]
     pub fn new(api: Containers) -> Self {
-        Self(Streams::new(api))
+        Self(Streams { api, responder: Responder::new("container", RESPONSES_MAX) })
     }
-}
-
-/// The name, ID or ID prefix of the container that the request's metadata selects.
-pub(crate) fn selected_key<T>(request: &Request<T>) -> Result<String, Status> {
-    let key = request.metadata().get(CONTAINER_KEY).and_then(|key| key.to_str().ok());
-    let missing =
-        || Status::invalid_argument(format!("the header {CONTAINER_KEY} must select a container"));
-    key.map(str::to_owned).ok_or_else(missing)
 }
 
 service! {
@@ -62,60 +58,6 @@ service! {
         stop(wire::StopRequest) -> wire::StopResponse;
         kill(wire::KillRequest) -> wire::KillResponse;
     }
-}
-
-/// Returns a whole `Response`, because its metadata has the PID of the program.
-async fn exec(
-    streams: &Streams,
-    request: Request<Streaming<wire::ExecRequest>>,
-) -> Reply<Response<Responses<wire::ExecResponse>>> {
-    let key = selected_key(&request)?;
-    let exit_code_slot = ExitCode::of(&request);
-    streams.execute(&key, request.into_inner(), exit_code_slot).await
-}
-
-async fn attach(
-    streams: &Streams,
-    request: Request<Streaming<wire::ExecRequest>>,
-) -> Reply<Responses<wire::ExecResponse>> {
-    let key = selected_key(&request)?;
-    let exit_code_slot = ExitCode::of(&request);
-    streams.attach_client(&key, request.into_inner(), exit_code_slot).await
-}
-
-async fn forward(
-    streams: &Streams,
-    request: Request<Streaming<wire::ForwardRequest>>,
-) -> Reply<Responses<wire::ForwardResponse>> {
-    streams.connect_to_port(&selected_key(&request)?, request.into_inner()).await
-}
-
-async fn get_file(
-    streams: &Streams,
-    request: Request<wire::GetFileRequest>,
-) -> Reply<wire::GetFileResponse> {
-    streams.describe_file(&selected_key(&request)?, request.into_inner().path).await
-}
-
-async fn read_files(
-    streams: &Streams,
-    request: Request<wire::ReadFilesRequest>,
-) -> Reply<Responses<wire::ReadFilesResponse>> {
-    streams.send_files(selected_key(&request)?, request.into_inner()).await
-}
-
-async fn write_files(
-    streams: &Streams,
-    request: Request<Streaming<wire::WriteFilesRequest>>,
-) -> Reply<wire::WriteFilesResponse> {
-    streams.receive_files(&selected_key(&request)?, request.into_inner()).await
-}
-
-async fn list_changes(
-    streams: &Streams,
-    request: Request<wire::ListChangesRequest>,
-) -> Reply<Responses<wire::ListChangesResponse>> {
-    streams.send_changes(&selected_key(&request)?).await
 }
 
 async fn watch_requests(

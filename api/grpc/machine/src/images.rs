@@ -1,11 +1,10 @@
 //! Service for the images of this node.
 
-use std::io::{self, BufWriter, Write};
+use std::io::BufWriter;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use failure::chain;
-use futures::{Stream, StreamExt as _, TryFutureExt as _};
+use futures::TryFutureExt as _;
 use proto::daemon::images_server::Images as ImagesRpc;
 use proto::daemon::{
     AddSignatureRequest, AddSignatureResponse, GetHistoryRequest, GetHistoryResponse, HistoryEntry,
@@ -29,6 +28,7 @@ use worker_api::images::{
     ImageId, Images, ImportChanges, NewSignature, Progress, Sender, chunk_channel,
 };
 
+use crate::chunks::{CHUNK_BYTES, ChunkWriter, feed_archive};
 use crate::responder::{Responder, catch_panic};
 use crate::service::{Reply, service};
 use crate::{BuildingDeployers, status};
@@ -37,8 +37,6 @@ use crate::{BuildingDeployers, status};
 const PANIC_SUBJECT: &str = "image";
 /// Maximum number of responses that wait for the client.
 const RESPONSES_MAX: usize = 16;
-/// Size of a chunk of a saved archive in bytes.
-const CHUNK_BYTES: usize = 256 << 10;
 
 /// Serves the image store of this node.
 pub struct ImagesService(State);
@@ -186,8 +184,9 @@ async fn save(state: &State, request: SaveRequest) -> Reply<Responses<SaveRespon
     for key in &keys {
         state.images.resolve(key).map_err(status::of)?;
     }
-    Ok(state.responder.respond(|chunks| {
-        let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks));
+    Ok(state.responder.respond(|responses| {
+        let message = |chunk| SaveResponse { chunk };
+        let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { responses, message });
         state.images.save(keys, writer).map_ok(|()| None).map_err(status::of)
     }))
 }
@@ -265,10 +264,7 @@ async fn import(state: &State, mut messages: Streaming<ImportRequest>) -> Reply<
     let first = messages.message().await?.ok_or_else(|| {
         Status::invalid_argument("the first message of an import must contain its name")
     })?;
-    let name = match first.name.as_str() {
-        "" => None,
-        name => Some(parse_reference(name)?),
-    };
+    let name = (!first.name.is_empty()).then(|| parse_reference(&first.name)).transpose()?;
     let mut changes = ImportChanges {
         created: Timestamp::now(),
         message: first.message.clone(),
@@ -306,21 +302,27 @@ async fn list(state: &State, _: ListImagesRequest) -> Reply<ListImagesResponse> 
 }
 
 async fn inspect(state: &State, request: InspectImageRequest) -> Reply<InspectImageResponse> {
-    let details = call_api(state.images.inspect(request.key)).await?;
+    let mut copy = None;
+    if request.searches_swarm {
+        let tag = parse_reference(&request.key)?;
+        copy = call_api(state.images.copy_tagged(&tag)).await?;
+    }
+    let key = copy.as_ref().map_or(request.key, ToString::to_string);
+    let details = call_api(state.images.inspect(key)).await?;
     let json = serde_json::to_string(&details).map_err(|error| {
         Status::internal(format!("failed to encode the image as JSON: {error}"))
     })?;
     let manifests = call_api(state.images.pinnable_manifests(details.id)).await?;
     Ok(InspectImageResponse {
         json,
+        swarm_digest: copy.and_then(|name| name.digest().map(str::to_owned)).unwrap_or_default(),
         tagged_at: state.images.origin(details.id).tagged_at.0,
         manifests: manifests.iter().map(ToString::to_string).collect(),
     })
 }
 
 async fn remove(state: &State, request: RemoveImageRequest) -> Reply<RemoveImageResponse> {
-    let RemoveImageRequest { key, force } = request;
-    let removed = call_api(state.images.remove(key, force)).await?;
+    let removed = call_api(state.images.remove(request.key, request.force)).await?;
     Ok(RemoveImageResponse {
         untagged: removed.untagged.iter().map(Reference::to_string).collect(),
         deleted: removed.deleted.iter().map(ImageId::to_string).collect(),
@@ -332,42 +334,6 @@ async fn call_api<T>(
     work: impl Future<Output = Result<T, worker_api::Error>>,
 ) -> Result<T, Status> {
     catch_panic(PANIC_SUBJECT, work.map_err(status::of)).await
-}
-
-/// Passes the chunks of an archive to its reader. `first` is a message that was already received.
-/// A failure of the stream becomes a read error, so that the partial archive of a disconnected
-/// client is not accepted.
-async fn feed_archive<M>(
-    feed: mpsc::Sender<io::Result<Bytes>>,
-    first: Option<M>,
-    rest: impl Stream<Item = Result<M, Status>> + Unpin,
-    chunk_of: fn(M) -> Vec<u8>,
-) {
-    let mut messages = futures::stream::iter(first.map(Ok)).chain(rest);
-    while let Some(message) = messages.next().await {
-        let chunk = message
-            .map(|message| chunk_of(message).into())
-            .map_err(|status| io::Error::other(status.message().to_owned()));
-        // A failed send means that the reader has ended, and has the result.
-        if feed.send(chunk).await.is_err() {
-            break;
-        }
-    }
-}
-
-struct ChunkWriter(mpsc::Sender<Result<SaveResponse, Status>>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = bytes.to_vec();
-        let sent = self.0.blocking_send(Ok(SaveResponse { chunk }));
-        sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// Parses registry credentials. A request without credentials has no bytes.

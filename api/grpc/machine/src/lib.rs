@@ -8,6 +8,7 @@
 //! A response stream can have a spawned task (see `responder`), which ends with its request.
 
 mod builds;
+mod chunks;
 mod containers;
 mod images;
 mod local;

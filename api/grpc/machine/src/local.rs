@@ -178,7 +178,7 @@ fn container_key<T>(request: &Request<T>, in_message: &str) -> Result<String, St
     if is_local_caller && !request.metadata().contains_key(CONTAINER_KEY) {
         return Ok(in_message.to_owned());
     }
-    crate::containers::selected_key(request)
+    crate::streams::selected_key(request)
 }
 
 fn stop_options(signal: &str, grace_nanos: Option<u64>) -> Result<StopOptions, Status> {

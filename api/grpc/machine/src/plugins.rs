@@ -86,14 +86,12 @@ async fn disable(
     api: &Plugins,
     request: wire::DisablePluginRequest,
 ) -> Reply<wire::DisablePluginResponse> {
-    let wire::DisablePluginRequest { name, force } = request;
-    api.disable(&name, force).await.map_err(status::of)?;
+    api.disable(&request.name, request.force).await.map_err(status::of)?;
     Ok(wire::DisablePluginResponse {})
 }
 
 async fn set(api: &Plugins, request: wire::SetPluginRequest) -> Reply<wire::SetPluginResponse> {
-    let wire::SetPluginRequest { name, settings } = request;
-    api.set(&name, settings).await.map_err(status::of)?;
+    api.set(&request.name, request.settings).await.map_err(status::of)?;
     Ok(wire::SetPluginResponse {})
 }
 
@@ -101,8 +99,7 @@ async fn remove(
     api: &Plugins,
     request: wire::RemovePluginRequest,
 ) -> Reply<wire::RemovePluginResponse> {
-    let wire::RemovePluginRequest { name, force } = request;
-    api.remove(&name, force).await.map_err(status::of)?;
+    api.remove(&request.name, request.force).await.map_err(status::of)?;
     Ok(wire::RemovePluginResponse {})
 }
 

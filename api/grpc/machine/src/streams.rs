@@ -1,11 +1,13 @@
 //! Streams between clients and containers: exec, attach, forwarded ports and copies.
 
-mod attach;
+pub(crate) mod attach;
 pub(crate) mod exec;
 mod exit_code;
-mod files;
-mod forward;
+pub(crate) mod files;
+pub(crate) mod forward;
 
+use proto::CONTAINER_KEY;
+use tonic::{Request, Status};
 use worker_api::containers::Containers;
 
 use crate::responder::Responder;
@@ -21,8 +23,10 @@ pub(crate) struct Streams {
     pub(crate) responder: Responder,
 }
 
-impl Streams {
-    pub(crate) fn new(api: Containers) -> Self {
-        Self { api, responder: Responder::new("container", RESPONSES_MAX) }
-    }
+/// The name, ID or ID prefix of the container that the request's metadata selects.
+pub(crate) fn selected_key<T>(request: &Request<T>) -> Result<String, Status> {
+    let key = request.metadata().get(CONTAINER_KEY).and_then(|key| key.to_str().ok());
+    let missing =
+        || Status::invalid_argument(format!("the header {CONTAINER_KEY} must select a container"));
+    key.map(str::to_owned).ok_or_else(missing)
 }

@@ -14,6 +14,7 @@ use types::volume::DriverConfig;
 use types::volume_owner::Ownership;
 use worker_api::volumes::{IfTrashIsFull, NewVolume, VolumeSummary, Volumes};
 
+use self::archives::import;
 use self::docker::{find_docker_project, import_from_docker};
 use self::project::{compare_files, stage_files};
 use self::saving::{advance_save, save};
@@ -61,14 +62,6 @@ async fn export(
         _ => status::of(error),
     })?;
     Ok(archives::export(api.clone(), request))
-}
-
-async fn import(
-    api: &Volumes,
-    messages: Streaming<wire::ImportVolumeRequest>,
-) -> Reply<wire::ImportVolumeResponse> {
-    let replaced = archives::import(api, messages).await?;
-    Ok(wire::ImportVolumeResponse { replaced: Some(replaced.into()) })
 }
 
 async fn create(

@@ -3,24 +3,16 @@
 //! [`check`] finds the warnings that do not depend on variables. The build planner finds the rest.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use crate::rule::Rule;
 use crate::{Dockerfile, Instruction, Lines, Located};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}: {message} (line {})", rule.name(), lines.first)]
 pub struct Warning {
     pub rule: Rule,
     pub message: String,
     pub lines: Lines,
-}
-
-impl fmt::Display for Warning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rule = self.rule.name();
-        let line = self.lines.first;
-        write!(f, "{rule}: {} (line {line})", self.message)
-    }
 }
 
 /// Returns the warnings that can be found without the values of variables.

@@ -92,12 +92,19 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
 }
 
 /// Expands the tag that names a container in log servers. It supports the placeholders of Docker's
-/// log tags, such as `{{.ID}}`, in addition to the fields of [`value`].
-pub fn tag(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, Error> {
+/// log tags, such as `{{.ID}}`, in addition to the fields of [`value`]. `image_id` is `sha256:…`.
+pub fn tag(
+    text: &str,
+    task: &Task,
+    task_node: TaskNode<'_>,
+    image_id: &str,
+) -> Result<String, Error> {
     let tag_value = |field: &str| match field {
         ".ID" => Ok(short_id(task.id.as_str()).to_owned()),
         ".FullID" => Ok(task.id.to_string()),
         ".Name" => value(".Task.Name", task, task_node),
+        ".ImageID" => Ok(short_id(image_id.trim_start_matches("sha256:")).to_owned()),
+        ".ImageFullID" => Ok(image_id.to_owned()),
         ".ImageName" => Ok(task.spec.container.image.to_string()),
         ".DaemonName" => Ok("swarmd".to_owned()),
         other => value(other, task, task_node),

@@ -1,8 +1,8 @@
 //! The health status and the results of health checks that `docker inspect` shows.
 
 use std::collections::VecDeque;
-use std::fmt;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 
@@ -17,23 +17,14 @@ pub struct Health {
     pub log: VecDeque<HealthResult>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum HealthStatus {
     #[default]
     Starting,
     Healthy,
     Unhealthy,
-}
-
-impl fmt::Display for HealthStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Starting => "starting",
-            Self::Healthy => "healthy",
-            Self::Unhealthy => "unhealthy",
-        })
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

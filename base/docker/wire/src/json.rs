@@ -4,10 +4,7 @@
 use std::fmt;
 
 use serde::de::value::StringDeserializer;
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, EnumAccess, Error as _, MapAccess, SeqAccess, VariantAccess,
-    Visitor,
-};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_json::{Map, Value};
 
@@ -71,9 +68,7 @@ impl<'de> Deserializer<'de> for GoValue {
                 (None, None) => visitor.visit_f64(number.as_f64().unwrap_or_default()),
             },
             Value::String(text) => visitor.visit_string(text),
-            Value::Array(values) => {
-                visitor.visit_seq(Elements { values: values.into_iter(), index: 0 })
-            }
+            Value::Array(values) => visitor.visit_seq(Elements(values.into_iter().enumerate())),
             Value::Object(entries) => visitor.visit_map(Entries::new(entries, &[])),
         }
     }
@@ -138,7 +133,8 @@ impl<'de> Deserializer<'de> for GoValue {
         visitor: V,
     ) -> Result<V::Value, Mismatch> {
         match self.0 {
-            Value::String(name) => visitor.visit_enum(Variant(name)),
+            // Variants with fields are not supported.
+            Value::String(name) => visitor.visit_enum(StringDeserializer::<Mismatch>::new(name)),
             value => Err(Mismatch::custom(format!("{value} is not a text"))),
         }
     }
@@ -149,11 +145,8 @@ impl<'de> Deserializer<'de> for GoValue {
     }
 }
 
-/// The remaining elements of a list, and the index of the next one.
-struct Elements {
-    values: std::vec::IntoIter<Value>,
-    index: usize,
-}
+/// The remaining elements of a list, with their indexes.
+struct Elements(std::iter::Enumerate<std::vec::IntoIter<Value>>);
 
 impl<'de> SeqAccess<'de> for Elements {
     type Error = Mismatch;
@@ -162,9 +155,7 @@ impl<'de> SeqAccess<'de> for Elements {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, Mismatch> {
-        let Some(value) = self.values.next() else { return Ok(None) };
-        let index = self.index;
-        self.index += 1;
+        let Some((index, value)) = self.0.next() else { return Ok(None) };
         let element = seed.deserialize(GoValue(value));
         element.map(Some).map_err(|error| error.within(format!("[{index}]")))
     }
@@ -215,43 +206,6 @@ impl<'de> MapAccess<'de> for Entries {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Mismatch> {
         let (key, value) = self.pending.take().expect("serde reads a key before its value");
         seed.deserialize(GoValue(value)).map_err(|error| error.within(key))
-    }
-}
-
-/// The name of an enum variant. Variants with fields are not supported.
-struct Variant(String);
-
-impl<'de> EnumAccess<'de> for Variant {
-    type Error = Mismatch;
-    type Variant = Self;
-
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Mismatch> {
-        let name = StringDeserializer::<Mismatch>::new(self.0.clone());
-        seed.deserialize(name).map(|value| (value, self))
-    }
-}
-
-impl<'de> VariantAccess<'de> for Variant {
-    type Error = Mismatch;
-
-    fn unit_variant(self) -> Result<(), Mismatch> {
-        Ok(())
-    }
-
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, _: T) -> Result<T::Value, Mismatch> {
-        Err(Mismatch::custom(format!("{:?} needs a value", self.0)))
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, _: V) -> Result<V::Value, Mismatch> {
-        Err(Mismatch::custom(format!("{:?} needs a value", self.0)))
-    }
-
-    fn struct_variant<V: Visitor<'de>>(
-        self,
-        _: &'static [&'static str],
-        _: V,
-    ) -> Result<V::Value, Mismatch> {
-        Err(Mismatch::custom(format!("{:?} needs a value", self.0)))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use types::id::short_id;
@@ -18,7 +19,8 @@ const PREFIX: &str = "sha256:";
 pub struct InvalidDigest(String);
 
 /// A SHA-256 digest. `Display` and serde use the format `sha256:<64 hexadecimal digits>`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Digest([u8; 32]);
 
 impl Digest {
@@ -61,12 +63,6 @@ impl fmt::Display for Digest {
     }
 }
 
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
 impl FromStr for Digest {
     type Err = InvalidDigest;
 
@@ -91,8 +87,21 @@ impl<'de> Deserialize<'de> for Digest {
 }
 
 /// An image ID: the digest of the image's configuration.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Debug,
+    Display,
+)]
 #[serde(transparent)]
+#[debug("{_0}")]
 pub struct ImageId(pub Digest);
 
 impl ImageId {
@@ -100,18 +109,6 @@ impl ImageId {
     #[must_use]
     pub fn short(&self) -> String {
         self.0.short()
-    }
-}
-
-impl fmt::Display for ImageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
-
-impl fmt::Debug for ImageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
     }
 }
 

@@ -19,6 +19,7 @@ mod tags;
 mod tls;
 mod token;
 mod transport;
+mod unmoved;
 mod upload;
 mod url;
 
@@ -29,6 +30,7 @@ use std::time::Duration;
 
 use oci::manifest::Descriptor;
 use tls_client::TrustedCertificates;
+use types::Platform;
 use types::image::Reference;
 
 pub use self::challenge::parse_challenge;
@@ -41,6 +43,7 @@ pub use self::upload::Uploaded;
 
 use self::access::Access;
 use self::connect::Connector;
+use self::content::Remembered;
 use self::hosts::{Host, HostOptions, Purpose, is_valid_insecure};
 use self::retry::ServerSelection;
 use self::session::Session;
@@ -109,6 +112,10 @@ pub struct Client {
     pause_max: Duration,
     /// Time limit for a connection, unless the settings of the registry have one.
     connect_timeout: Duration,
+    /// See [`Self::remembering`].
+    remembered: Option<Arc<Remembered>>,
+    /// See [`Self::preferring`].
+    earlier: Option<Arc<(Reference, Vec<Platform>)>>,
 }
 
 struct Inner {
@@ -145,6 +152,8 @@ impl Client {
             inner: Arc::new(Inner { options, system_certificates, session }),
             attempts_max: ATTEMPTS_MAX_DEFAULT,
             pause_max: PAUSE_MAX,
+            remembered: None,
+            earlier: None,
         }
     }
 
@@ -159,6 +168,13 @@ impl Client {
         self.attempts_max = 1;
         self.pause_max = Duration::ZERO;
         self
+    }
+
+    /// The same client, which downloads each manifest and configuration only once. Docker Hub counts
+    /// each download of a manifest as a pull. [`Self::resolve`] still checks tags and logins.
+    #[must_use]
+    pub fn remembering(self) -> Self {
+        Self { remembered: Some(Arc::default()), ..self }
     }
 
     /// The same client with another time limit for connections.

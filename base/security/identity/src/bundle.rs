@@ -1,7 +1,6 @@
 //! Bundle of trusted root CA certificates, and the crypto provider that verifies with them. A
 //! bundle keeps its exact bytes, because join tokens contain their digest.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::RootCertStore;
@@ -22,7 +21,8 @@ pub(crate) const BUNDLE_BYTES_MAX: usize = 64 * 1024;
 const NAME_IN_ERRORS: &str = "the root certificate bundle";
 
 /// The trusted root CA certificates: one, or two while the root CA is replaced (a root rotation).
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("RootBundle {{ roots: {}, .. }}", certs.len())]
 pub struct RootBundle {
     pem: Arc<[u8]>,
     certs: Arc<[CertificateDer<'static>]>,
@@ -109,10 +109,4 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
 
 pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
-}
-
-impl fmt::Debug for RootBundle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootBundle").field("roots", &self.certs.len()).finish_non_exhaustive()
-    }
 }

@@ -8,7 +8,8 @@ use crate::certificate::{CLIENT_CERTIFICATE, parse, parse_pem_certificates, publ
 use crate::{ClientIdentity, Error, PeerCertificate, PrivateKey, RootBundle};
 
 /// A client certificate with its key, for connections to managers.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClientCredential({identity:?})")]
 pub struct ClientCredential {
     identity: ClientIdentity,
     key: Arc<PrivateKey>,
@@ -48,12 +49,6 @@ impl ClientCredential {
 
     pub fn roots(&self) -> &RootBundle {
         &self.roots
-    }
-}
-
-impl std::fmt::Debug for ClientCredential {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ClientCredential").field(&self.identity).finish()
     }
 }
 

@@ -25,6 +25,8 @@ const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
 const RSA_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 
 /// An ECDSA P-256 key, or any supported key of a user-provided root CA. Wiped from memory on drop.
+#[derive(derive_more::Debug)]
+#[debug("PrivateKey(redacted)")]
 pub struct PrivateKey {
     pair: KeyPair,
 }
@@ -128,12 +130,6 @@ impl SigningKey for PrivateKey {
 impl Drop for PrivateKey {
     fn drop(&mut self) {
         self.pair.zeroize();
-    }
-}
-
-impl fmt::Debug for PrivateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PrivateKey(redacted)")
     }
 }
 

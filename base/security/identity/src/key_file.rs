@@ -54,7 +54,8 @@ pub enum KeyFileError {
 }
 
 /// A key for the records of the Raft log and the snapshots. Wiped on drop.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("DataKey(redacted)")]
 pub struct DataKey(Zeroizing<[u8; 32]>);
 
 impl DataKey {
@@ -71,12 +72,6 @@ impl DataKey {
 
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
-    }
-}
-
-impl fmt::Debug for DataKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("DataKey(redacted)")
     }
 }
 

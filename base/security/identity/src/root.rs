@@ -1,6 +1,5 @@
 //! The cluster's root CA, which signs node certificates.
 
-use std::fmt;
 use std::time::Duration;
 
 use rcgen::{
@@ -39,8 +38,11 @@ pub fn effective_validity(requested: Duration, min: Duration) -> Duration {
 }
 
 /// A root CA certificate with its key.
+#[derive(derive_more::Debug)]
 pub struct RootCa {
+    #[debug(skip)]
     issuer: Issuer<'static, PrivateKey>,
+    #[debug(skip)]
     bundle: RootBundle,
     not_after: Timestamp,
 }
@@ -172,12 +174,6 @@ fn random_serial() -> Result<SerialNumber, Error> {
     // bit is cleared and the next bit is set.
     bytes[0] = (bytes[0] & 0x7f) | 0x40;
     Ok(SerialNumber::from_slice(&bytes))
-}
-
-impl fmt::Debug for RootCa {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootCa").field("not_after", &self.not_after).finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Join tokens in Docker's format: `SWMTKN-1-<digest of the root CA bundle>-<secret>`.
 
-use std::fmt;
 use std::str::FromStr;
 
 use subtle::ConstantTimeEq;
@@ -66,7 +65,8 @@ pub enum TokenError {
 /// A join token: the digest of the trusted root CA bundle, and a secret that determines the role.
 ///
 /// Comparisons take constant time. The secret is wiped on drop, and `Debug` omits it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("JoinToken({PREFIX}-{VERSION}-{}-…)", base36::encode(digest, DIGEST_LEN))]
 pub struct JoinToken {
     digest: [u8; 32],
     secret: Zeroizing<[u8; SECRET_BYTES]>,
@@ -177,13 +177,6 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
 fn unsupported(version: &str) -> TokenError {
     const SHOWN_CHARS_MAX: usize = 8;
     TokenError::UnsupportedVersion(version.chars().take(SHOWN_CHARS_MAX).collect())
-}
-
-impl fmt::Debug for JoinToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digest = base36::encode(&self.digest, DIGEST_LEN);
-        write!(f, "JoinToken({PREFIX}-{VERSION}-{digest}-…)")
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The unlock key. It encrypts the private key of a manager, so an operator enters it at a start.
 
-use std::fmt;
 use std::str::FromStr;
 
 use base64::Engine as _;
@@ -15,7 +14,8 @@ const KEY_BYTES: usize = 32;
 
 /// 32 random bytes, written as `SWMKEY-1-` and base64 without padding, as in Docker. Wiped on drop;
 /// `Debug` omits it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("UnlockKey(redacted)")]
 pub struct UnlockKey(Zeroizing<[u8; KEY_BYTES]>);
 
 /// The text is not a valid unlock key. The message does not contain it, because it could be a real
@@ -64,12 +64,6 @@ impl PartialEq for UnlockKey {
 }
 
 impl Eq for UnlockKey {}
-
-impl fmt::Debug for UnlockKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("UnlockKey(redacted)")
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -5,8 +5,6 @@
 //! SHA-256(label, shared secret, sender's key, receiver's key). It encrypts a single envelope, so
 //! the nonce is zero.
 
-use std::fmt;
-
 use sha2::{Digest as _, Sha256};
 use x25519_dalek::{PublicKey, SharedSecret, StaticSecret};
 use zeroize::Zeroizing;
@@ -17,6 +15,8 @@ const LABEL: &[u8] = b"swarm sealed content 1";
 const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
 
 /// Private key of a receiver. Exists in memory only.
+#[derive(derive_more::Debug)]
+#[debug("OpenKey({public:?})")]
 pub struct OpenKey {
     secret: StaticSecret,
     public: PublicKey,
@@ -44,12 +44,6 @@ impl OpenKey {
         let mut plain = Zeroizing::new(ciphertext.to_vec());
         cipher(&shared, &sender, &self.public)?.decrypt(&NONCE, context, &mut plain, tag)?;
         Ok(plain)
-    }
-}
-
-impl fmt::Debug for OpenKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OpenKey({:?})", self.public)
     }
 }
 

@@ -3,13 +3,13 @@
 //!
 //! Layout: ciphertext, tag (16 bytes), nonce (24 bytes).
 
-use std::fmt;
-
 use zeroize::Zeroizing;
 
 use crate::{Cipher, Error, KEY_LEN, NONCE_LEN, Plain, TAG_LEN, random};
 
 /// Key that encrypts and decrypts content in the store.
+#[derive(derive_more::Debug)]
+#[debug("StoreKey(..)")]
 pub struct StoreKey(Cipher);
 
 impl StoreKey {
@@ -49,12 +49,6 @@ impl TryFrom<&[u8]> for StoreKey {
     fn try_from(bytes: &[u8]) -> Result<Self, Error> {
         let key = bytes.try_into().map_err(|_| Error::Key(bytes.len()))?;
         Ok(Self(Cipher::new(key)))
-    }
-}
-
-impl fmt::Debug for StoreKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("StoreKey(..)")
     }
 }
 

@@ -6,7 +6,6 @@
 //! the request.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -30,21 +29,28 @@ pub use grpc::{Authorize, Authorized, caller, node, origin};
 use rates::Rates;
 
 /// Kinds of callers that a rule can allow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub enum Caller {
     /// In a rule, any caller. As the kind of an actual caller, one without a certificate.
+    #[display("a caller without a certificate")]
     Anyone,
     /// A node with a worker certificate of this cluster.
+    #[display("a worker")]
     Worker,
     /// A node with a manager certificate of this cluster.
+    #[display("a manager")]
     Manager,
     /// A process on this machine, through the local socket.
+    #[display("a local user")]
     Local,
     /// A remote client with read access.
+    #[display("a remote reader")]
     Reader,
     /// A remote client with read and write access.
+    #[display("a remote operator")]
     Operator,
     /// A remote client that deploys and reads only its own stacks.
+    #[display("a remote deployer")]
     Deployer,
 }
 
@@ -67,20 +73,6 @@ impl Caller {
             Self::Reader | Self::Deployer => true,
             Self::Anyone | Self::Worker | Self::Manager | Self::Local | Self::Operator => false,
         }
-    }
-}
-
-impl fmt::Display for Caller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Anyone => "a caller without a certificate",
-            Self::Worker => "a worker",
-            Self::Manager => "a manager",
-            Self::Local => "a local user",
-            Self::Reader => "a remote reader",
-            Self::Operator => "a remote operator",
-            Self::Deployer => "a remote deployer",
-        })
     }
 }
 

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 /// The async tasks without which a component cannot work. The first one that panics or returns an
 /// error makes the whole group fail, and the owner of the component must restart it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TaskGroup {
     tasks: TaskTracker,
     /// Requests all tasks to end.
@@ -20,17 +20,6 @@ pub struct TaskGroup {
     kill: CancellationToken,
     /// The reason of the first task that failed.
     failure: watch::Sender<Option<String>>,
-}
-
-impl Default for TaskGroup {
-    fn default() -> Self {
-        Self {
-            tasks: TaskTracker::new(),
-            stopping: CancellationToken::new(),
-            kill: CancellationToken::new(),
-            failure: watch::Sender::new(None),
-        }
-    }
 }
 
 impl TaskGroup {

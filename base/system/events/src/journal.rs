@@ -3,7 +3,6 @@
 //! Followers use positions instead, which count all events since the journal was created.
 
 use std::collections::VecDeque;
-use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -26,8 +25,9 @@ const EVENTS_KEPT: usize = 500;
 const AGE_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// An event in a journal, which all followers share.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub struct Recorded {
+    #[deref]
     event: Event,
     encoded: OnceLock<Vec<u8>>,
 }
@@ -40,14 +40,6 @@ impl Recorded {
     /// The event as a gRPC message. Only the first call runs `encode`, so followers share its cost.
     pub fn encoded(&self, encode: impl FnOnce(&Event) -> Vec<u8>) -> &[u8] {
         self.encoded.get_or_init(|| encode(&self.event))
-    }
-}
-
-impl Deref for Recorded {
-    type Target = Event;
-
-    fn deref(&self) -> &Event {
-        &self.event
     }
 }
 

@@ -1,6 +1,5 @@
 //! Entries for `/etc/hosts` in containers.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -10,28 +9,21 @@ use serde::{Deserialize, Serialize};
 const HOST_GATEWAY: &str = "host-gateway";
 
 /// An entry for `/etc/hosts`, written as `IP NAME`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(into = "String", try_from = "String")]
+#[display("{address} {name}")]
 pub struct HostAlias {
     pub address: HostAddress,
     pub name: String,
 }
 
 /// The address of a [`HostAlias`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum HostAddress {
     Ip(IpAddr),
     /// The address at which the container reaches its node, written as `host-gateway`.
+    #[display("{HOST_GATEWAY}")]
     HostGateway,
-}
-
-impl fmt::Display for HostAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Ip(address) => address.fmt(f),
-            Self::HostGateway => f.pad(HOST_GATEWAY),
-        }
-    }
 }
 
 impl FromStr for HostAddress {
@@ -42,12 +34,6 @@ impl FromStr for HostAddress {
             HOST_GATEWAY => Ok(Self::HostGateway),
             address => address.parse().map(Self::Ip),
         }
-    }
-}
-
-impl fmt::Display for HostAlias {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.address, self.name)
     }
 }
 

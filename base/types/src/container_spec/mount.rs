@@ -1,5 +1,6 @@
 //! Mounts of a container.
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::path::MountTarget;
@@ -97,8 +98,9 @@ pub enum BindRecursive {
 }
 
 /// The source of the files of a mount.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum MountKind {
     /// A directory or file on the node.
     #[default]
@@ -109,15 +111,4 @@ pub enum MountKind {
     Volume,
     /// The files of an image, read-only.
     Image,
-}
-
-impl std::fmt::Display for MountKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Bind => "bind",
-            Self::Tmpfs => "tmpfs",
-            Self::Volume => "volume",
-            Self::Image => "image",
-        })
-    }
 }

@@ -1,16 +1,15 @@
 //! Paths in a container and on its node.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::text::Value;
 
 /// Absolute path of a mount in the container, without empty components and `.`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub struct MountTarget(String);
 
 /// Absolute path of the directory in which a program starts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Into)]
 pub struct WorkingDirectory(String);
 
 /// A path cannot be used. The text in a variant is that path.
@@ -84,18 +83,6 @@ impl FromStr for WorkingDirectory {
 // These allow specs to contain the paths as `Text`, which keeps what the user has written.
 impl Value for MountTarget {}
 impl Value for WorkingDirectory {}
-
-impl fmt::Display for MountTarget {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
-
-impl From<WorkingDirectory> for String {
-    fn from(path: WorkingDirectory) -> Self {
-        path.0
-    }
-}
 
 /// Removes empty components and `.` from an absolute path, so that equal paths have equal texts.
 /// Unlike [`clean_path`], it keeps `..`, and its result for `/` is the empty text.

@@ -1,6 +1,6 @@
 //! Validates and changes the stacks and grants that a user gives to a deployer.
 
-use super::{Confinement, MANAGERS, is_stack_name};
+use super::{Confinement, MANAGERS, VISITORS, is_stack_name};
 use crate::blocked::{LINK_LOCAL, NODES};
 
 /// Limits for the stacks and for the grants of a client. All clients must fit into one Raft entry.
@@ -10,8 +10,12 @@ const ENTRY_BYTES_MAX: usize = 100;
 impl Confinement {
     /// Fails with a message that names the invalid stack or grant.
     pub fn check(&self) -> Result<(), String> {
-        if self.stacks.is_empty() {
-            return Err("a deployer needs a stack: add --stack NAME".to_owned());
+        let only_reads = self.read_stacks().next().is_some()
+            && self.grants.iter().all(|grant| grant.starts_with("read=") || grant == VISITORS);
+        if self.stacks.is_empty() && !only_reads {
+            return Err("a deployer needs a stack: add --stack NAME. A key without one needs \
+                        --read NAME, and its only other grant is visitors"
+                .to_owned());
         }
         let is_too_long = |list: &[String]| {
             list.len() > ENTRIES_MAX || list.iter().any(|entry| entry.len() > ENTRY_BYTES_MAX)
@@ -23,8 +27,7 @@ impl Confinement {
             ));
         }
         for stack in &self.stacks {
-            let example = stack.strip_suffix('*').map(|prefix| format!("{prefix}1"));
-            if stack == "*" || !is_stack_name(example.as_ref().unwrap_or(stack)) {
+            if !is_name_or_pattern(stack) {
                 return Err(format!(
                     "invalid stack {stack:?}: use lowercase letters, digits and dashes, as in shop \
                      or pr-*"
@@ -58,12 +61,22 @@ impl Confinement {
     }
 }
 
+fn is_name_or_pattern(stack: &str) -> bool {
+    let example = stack.strip_suffix('*').map(|prefix| format!("{prefix}1"));
+    stack != "*" && is_stack_name(example.as_deref().unwrap_or(stack))
+}
+
 /// Grants are compared as texts, so each has only one spelling.
 fn check_grant(grant: &str) -> Result<(), String> {
     let require = |is_valid: bool, advice: &str| is_valid.then_some(()).ok_or(advice.to_owned());
     let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     match grant.split_once('=') {
-        None if matches!(grant, "exec" | MANAGERS | NODES | LINK_LOCAL) => Ok(()),
+        None if matches!(grant, "exec" | MANAGERS | NODES | LINK_LOCAL | VISITORS) => Ok(()),
+        // Only labels decide what is read, so the name of such a stack can contain `_`.
+        Some(("read", text)) => require(
+            is_name_or_pattern(text) || is_stack_name(&text.replace('_', "-")),
+            "use the name of a stack in lower case, or a pattern such as pr-*",
+        ),
         Some(("route", text)) => {
             let (host, _path) = crate::route::host_and_path(text)?;
             require(host == text, "use a host in lower case, without a path")
@@ -83,9 +96,9 @@ fn check_grant(grant: &str) -> Result<(), String> {
         Some(("network" | "secret" | "image" | "label", text)) => {
             require(is_word(text) && !text.contains('*'), "use one word without *")
         }
-        _ => Err("use exec, managers, nodes, link-local, route=HOST, port=NUMBER, network=NAME, \
-                  secret=NAME, image=PREFIX, label=PREFIX, memory=SIZE, cpus=NUMBER or \
-                  max-networks=NUMBER"
+        _ => Err("use exec, managers, nodes, link-local, visitors, read=STACK, route=HOST, \
+                  port=NUMBER, network=NAME, secret=NAME, image=PREFIX, label=PREFIX, \
+                  memory=SIZE, cpus=NUMBER or max-networks=NUMBER"
             .to_owned()),
     }
 }

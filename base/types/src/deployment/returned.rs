@@ -34,6 +34,8 @@ pub struct ReturnedVolume {
     pub service: String,
     /// For a snapshot, the slot of that service.
     pub slot: u64,
+    /// In a copy between stacks, the volume or path of the other stack.
+    pub original: Option<String>,
 }
 
 impl ReturnedVolume {
@@ -47,7 +49,14 @@ impl ReturnedVolume {
             source: entry.id.clone(),
             service: String::new(),
             slot: 0,
+            original: None,
         }
+    }
+
+    /// The name that the data has in its entry or snapshot.
+    #[must_use]
+    pub fn saved_name(&self) -> &String {
+        self.original.as_ref().unwrap_or(&self.name)
     }
 
     #[must_use]
@@ -91,6 +100,8 @@ pub struct ReturnOrder {
     pub deployer: Option<Confinement>,
     /// The entries of one trash, or the volumes of one snapshot.
     pub copies: Vec<ReturnedVolume>,
+    /// The stack that has saved them, if that is another one.
+    pub source: Option<String>,
 }
 
 impl ReturnOrder {
@@ -109,6 +120,7 @@ mod tests {
     #[test]
     fn copy_follows_its_volume_unless_that_is_ambiguous() {
         let copy = |node: &u128| ReturnedVolume {
+            original: None,
             name: "db".to_owned(),
             node: Some(NodeId::from_number(*node)),
             saved_at: Timestamp(1),

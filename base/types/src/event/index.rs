@@ -1,10 +1,12 @@
 //! Positions in the list of events.
 
-use std::fmt;
 use std::str::FromStr;
 
 /// Position of an event. In a cluster, it is the same on all managers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
+#[display("{entry}.{number}")]
 pub struct EventIndex {
     /// In a cluster, the index of the Raft log entry that has the event. Outside of one, the time
     /// at which the daemon started, in seconds.
@@ -27,12 +29,6 @@ impl EventIndex {
             Some(number) => Self { number, ..self },
             None => Self { entry: self.entry.saturating_sub(1), number: u32::MAX },
         }
-    }
-}
-
-impl fmt::Display for EventIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.entry, self.number)
     }
 }
 

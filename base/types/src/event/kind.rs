@@ -1,10 +1,10 @@
 //! Kinds of events: those of Docker, tasks, and the audit log.
 
-use std::fmt;
 use std::str::FromStr;
 
 /// Kind of the object of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum EventKind {
     /// A change of an object by a user, or the use of a container. Its attribute `type` is the kind
     /// of the object.
@@ -55,12 +55,6 @@ impl EventKind {
             Self::Task => "task",
             Self::Volume => "volume",
         }
-    }
-}
-
-impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
     }
 }
 

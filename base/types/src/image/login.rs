@@ -2,19 +2,21 @@
 //! name of an image in that registry. A caller therefore cannot send a password to another one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use crate::SecretBytes;
 use crate::image::Reference;
 
 /// The owner of a login. Logins are tried in this order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum LoginOwner {
     /// The user has sent it with a command.
+    #[display("your login")]
     User,
     /// `--with-registry-auth` has stored it with a service.
+    #[display("the login of the service")]
     Service,
     /// `swarmctl registry login` has stored it for all nodes.
+    #[display("the login of the swarm")]
     Swarm,
 }
 
@@ -27,16 +29,6 @@ impl LoginOwner {
             Self::Service => "deploy again with --with-registry-auth".to_owned(),
             Self::Swarm => format!("run `swarmctl registry login {registry}`"),
         }
-    }
-}
-
-impl fmt::Display for LoginOwner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::User => "your login",
-            Self::Service => "the login of the service",
-            Self::Swarm => "the login of the swarm",
-        })
     }
 }
 

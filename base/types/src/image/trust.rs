@@ -1,6 +1,5 @@
 //! Signed images: the keys that a swarm trusts, and the images to which they apply.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -37,16 +36,17 @@ impl TrustedKey {
 }
 
 /// A set of image names.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// `Display` describes the images, for sentences. This is not the syntax that `from_str` reads.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Scope {
     /// All images; written as an empty text.
+    #[display("all images")]
     All,
+    #[display("images of the registry {_0}")]
     Registry(String),
     /// A repository, and all below it.
-    Repository {
-        registry: String,
-        path: String,
-    },
+    #[display("images of {registry}/{path}")]
+    Repository { registry: String, path: String },
 }
 
 /// A text is not a [`Scope`].
@@ -98,17 +98,6 @@ impl FromStr for Scope {
 
 /// Allows [`Text`] to keep the user's text together with the result of parsing it.
 impl Value for Scope {}
-
-impl fmt::Display for Scope {
-    /// Describes the images, for sentences. This is not the syntax that `from_str` reads.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::All => f.write_str("all images"),
-            Self::Registry(registry) => write!(f, "images of the registry {registry}"),
-            Self::Repository { registry, path } => write!(f, "images of {registry}/{path}"),
-        }
-    }
-}
 
 /// A signature of an image, not yet verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,6 @@
 //! In `container:KEY`, the key is the name or ID of a container.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -15,35 +14,43 @@ use crate::network::predefined::canonical_key;
 const CONTAINER_PREFIX: &str = "container:";
 
 /// The network namespace.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum NetworkMode {
     /// The networks that the container's spec lists, or the default bridge if it lists none.
     #[default]
+    #[display("")]
     Listed,
     Bridge,
     Host,
     /// A namespace of its own, with only the loopback interface.
     None,
+    #[display("{CONTAINER_PREFIX}{_0}")]
     Container(String),
     /// A network by name or ID, which is the first of the container's networks.
     Named(String),
 }
 
 /// The PID namespace.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum PidMode {
     #[default]
+    #[display("")]
     Own,
     Host,
+    #[display("{CONTAINER_PREFIX}{_0}")]
     Container(String),
 }
 
 /// The IPC namespace.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum IpcMode {
     /// Replaced with `Private` when a container is created. Only containers that were stored
     /// before that rule keep this mode, and it means `Shareable` for them.
     #[default]
+    #[display("")]
     Unset,
     /// A namespace of its own, which no other container can join.
     Private,
@@ -52,14 +59,17 @@ pub enum IpcMode {
     /// A namespace of its own, which other containers can join.
     Shareable,
     Host,
+    #[display("{CONTAINER_PREFIX}{_0}")]
     Container(String),
 }
 
 /// Whether the UTS, user or cgroup namespace is that of the node. None of them can be joined.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub enum HostMode {
     /// Its own UTS or cgroup namespace. For users, the same mapping as the node's other containers.
     #[default]
+    #[display("")]
     Isolated,
     Host,
 }
@@ -159,51 +169,6 @@ impl FromStr for HostMode {
             "" => Ok(Self::Isolated),
             "host" => Ok(Self::Host),
             _ => Err(ModeError("host")),
-        }
-    }
-}
-
-impl fmt::Display for NetworkMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Listed => Ok(()),
-            Self::Bridge => f.write_str("bridge"),
-            Self::Host => f.write_str("host"),
-            Self::None => f.write_str("none"),
-            Self::Container(key) => write!(f, "{CONTAINER_PREFIX}{key}"),
-            Self::Named(network) => f.write_str(network),
-        }
-    }
-}
-
-impl fmt::Display for PidMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Own => Ok(()),
-            Self::Host => f.write_str("host"),
-            Self::Container(key) => write!(f, "{CONTAINER_PREFIX}{key}"),
-        }
-    }
-}
-
-impl fmt::Display for IpcMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unset => Ok(()),
-            Self::Private => f.write_str("private"),
-            Self::None => f.write_str("none"),
-            Self::Shareable => f.write_str("shareable"),
-            Self::Host => f.write_str("host"),
-            Self::Container(key) => write!(f, "{CONTAINER_PREFIX}{key}"),
-        }
-    }
-}
-
-impl fmt::Display for HostMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Isolated => Ok(()),
-            Self::Host => f.write_str("host"),
         }
     }
 }

@@ -4,8 +4,6 @@
 //! network, those of the node itself. Therefore new networks get subnets that no machine uses.
 //! Conflicts of existing ones are reported, and managers give the ingress network another subnet.
 
-use std::fmt;
-
 use ipnet::IpNet;
 
 use crate::finding::{Check, Finding};
@@ -13,7 +11,8 @@ use crate::network::NetworkDriver;
 use crate::{Network, Node};
 
 /// A subnet of a network that overlaps with one of a machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{subnet} overlaps with {machine_subnet}, which node {hostname} uses")]
 pub struct AddressConflict {
     /// The subnet of the network.
     pub subnet: IpNet,
@@ -21,13 +20,6 @@ pub struct AddressConflict {
     pub hostname: String,
     /// The subnet that this machine uses.
     pub machine_subnet: IpNet,
-}
-
-impl fmt::Display for AddressConflict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { subnet, hostname, machine_subnet } = self;
-        write!(f, "{subnet} overlaps with {machine_subnet}, which node {hostname} uses")
-    }
 }
 
 impl AddressConflict {

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::NetworkId;
 
 /// The network to which tasks are attached.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(from = "String", into = "String")]
+#[display(rename_all = "lowercase")]
 pub enum NetworkTarget {
     Id(NetworkId),
     /// The network namespace of the node.
@@ -59,18 +60,6 @@ impl From<&str> for NetworkTarget {
 impl From<NetworkTarget> for String {
     fn from(target: NetworkTarget) -> Self {
         target.to_string()
-    }
-}
-
-impl std::fmt::Display for NetworkTarget {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Id(id) => id.as_str(),
-            Self::Host => "host",
-            Self::None => "none",
-            Self::Bridge => "bridge",
-            Self::Unresolved(name) => name,
-        })
     }
 }
 

@@ -3,7 +3,6 @@
 //! The label has the earlier availability and boot ID, as in `swarm.reboot=active 3f2a`. The leader
 //! thus knows whether the machine has rebooted, and what to restore.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::NodeSpec;
@@ -12,7 +11,7 @@ use crate::node::Availability;
 const LABEL: &str = "swarm.reboot";
 
 /// The random ID that Linux chooses at each boot. A restart of the daemon does not change it.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 pub struct BootId(String);
 
 impl BootId {
@@ -24,14 +23,9 @@ impl BootId {
     }
 }
 
-impl fmt::Display for BootId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
-
 /// A node as it was before it was drained for a reboot: the value of the label.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{availability} {boot_id}")]
 pub struct PendingReboot {
     pub availability: Availability,
     pub boot_id: BootId,
@@ -44,12 +38,6 @@ pub struct PendingReboot {
      node update --label-rm {LABEL} NODE`"
 )]
 pub struct InvalidRebootLabel(String);
-
-impl fmt::Display for PendingReboot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.availability, self.boot_id)
-    }
-}
 
 impl FromStr for PendingReboot {
     type Err = InvalidRebootLabel;

@@ -1,12 +1,12 @@
 //! Sensitive bytes: keys, and the content of secrets and configs.
 
-use std::fmt;
 use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
 /// Bytes that are wiped on drop. Their `Debug` output contains only the length.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("<{} bytes>", self.len())]
 pub struct SecretBytes(Arc<Zeroizing<Vec<u8>>>);
 
 impl SecretBytes {
@@ -26,12 +26,6 @@ impl SecretBytes {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
-    }
-}
-
-impl fmt::Debug for SecretBytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "<{} bytes>", self.len())
     }
 }
 

@@ -38,6 +38,8 @@ pub const STOP_ANYWAY: &str = "swarm.stop-anyway";
 pub const DISPOSABLE: &str = "swarm.disposable";
 /// The paths in the container whose mounts need no copy before a release, and no backup.
 pub const UNSAVED: &str = "swarm.unsaved";
+/// Marks the job that only runs after `stack copy` has replaced the data of its stack.
+pub const AFTER_COPY: &str = "swarm.after-copy";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
@@ -46,7 +48,7 @@ const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 pub const BACKUP_IF_UNNAMED: &str = "swarm.backup-if-unnamed";
 
 /// The keys of all labels that are settings.
-pub const ALL: [&str; 13] = [
+pub const ALL: [&str; 14] = [
     ROUTE,
     UPDATE_LISTEN_TIMEOUT,
     UPDATE_STEPS,
@@ -60,6 +62,7 @@ pub const ALL: [&str; 13] = [
     DISPOSABLE,
     UNSAVED,
     WRITERS_LABEL,
+    AFTER_COPY,
 ];
 
 /// The keys of the settings in the labels of a container.
@@ -116,7 +119,7 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
         UPDATE_MAX_ERROR_RATE => trial::parse_error_margin(value).map(drop),
         ROUTE => route::list(value).map(drop),
         AUTOSCALE => Autoscale::parse(value).map(drop),
-        REBALANCE => parse_boolean(value).map(drop),
+        REBALANCE | AFTER_COPY => parse_boolean(value).map(drop),
         BACKUP => BackupSettings::check(value),
         ACCEPT => value.parse::<RiskKinds>().map(drop),
         DISPOSABLE | UNSAVED if !value.split(',').all(|path| path.trim().starts_with('/')) => {
@@ -210,6 +213,14 @@ impl ServiceSpec {
     #[must_use]
     pub fn rebalances(&self) -> bool {
         self.setting(REBALANCE, parse_boolean) == Some(true)
+    }
+
+    /// Whether it is the job with the label [`AFTER_COPY`].
+    #[must_use]
+    pub fn masks_copies(&self) -> bool {
+        self.setting(AFTER_COPY, parse_boolean) == Some(true)
+            && self.mode.is_job()
+            && self.schedule.is_none()
     }
 
     /// The cookies and headers with which a request always reaches the new tasks of a trial.

@@ -1,12 +1,14 @@
 //! Task states, their order, and the component that may set each.
 
-use std::fmt;
 use std::str::FromStr;
 
 /// The observed or the desired state of a task. For its node, it can only increase. The numbers are
 /// Swarm's.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
 #[repr(u16)]
+#[display("{}", self.as_str())]
 pub enum TaskState {
     /// The task was created.
     #[default]
@@ -135,12 +137,6 @@ impl TaskState {
             Self::Remove => "remove",
             Self::Orphaned => "orphaned",
         }
-    }
-}
-
-impl fmt::Display for TaskState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.as_str())
     }
 }
 

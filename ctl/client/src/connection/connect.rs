@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, Once};
 
 use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use proto::backups::backups_client::BackupsClient;
 use proto::builds::builds_client::BuildsClient;
 use proto::containers::containers_client::ContainersClient;
@@ -64,21 +63,14 @@ pub struct Host {
     accepted: RiskKinds,
 }
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 enum Transport {
     /// The address of a daemon, such as `unix:///path` or `ssh://host`.
+    #[debug("{_0}")]
     Address(String),
     /// A context: a saved daemon address, or saved addresses of managers with credentials.
+    #[debug("{_0:?}")]
     Context(Box<Document>),
-}
-
-impl std::fmt::Debug for Transport {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Address(host) => f.write_str(host),
-            Self::Context(document) => document.fmt(f),
-        }
-    }
 }
 
 impl Host {
@@ -202,7 +194,7 @@ impl Host {
             (DaemonAddress::Socket(path), _) => {
                 let stream = open_socket(&path).await?;
                 let reconnect = move || UnixStream::connect(path.clone());
-                Connection::on_channel(connect_with(stream, reconnect).await, address)
+                connect_with(stream, reconnect, address).await
             }
             (DaemonAddress::Ssh(own), Some(file)) => {
                 let context = SshContext { name: self.flag().1, own: &own, file: &file, audience };
@@ -226,10 +218,10 @@ impl Host {
                 }
             },
         };
-        let connection = Connection { permits_stale: self.permits_stale, ..established };
         let may_ask = matches!(self.audience, Audience::User);
         let consent = Consent { accepted: self.accepted.clone(), may_ask };
-        Ok(Connection { node: self.node.clone(), consent, ..connection })
+        let node = self.node.clone();
+        Ok(Connection { permits_stale: self.permits_stale, node, consent, ..established })
     }
 }
 
@@ -310,17 +302,7 @@ impl Connection {
     /// Uses a stream to the daemon of `host`. It is not opened again after an interruption.
     pub async fn over_ssh(stream: SshStream, host: &str) -> Result<Self, Error> {
         let refuse = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
-        Self::on_channel(connect_with(stream, refuse).await, host)
-    }
-
-    fn on_channel(
-        connected: Result<Channel, tonic::transport::Error>,
-        host: &str,
-    ) -> Result<Self, Error> {
-        let channel = connected.map_err(|error| {
-            Error::Connect(format!("the daemon at {host} closed the connection: {error}"))
-        })?;
-        Ok(Self::new(channel))
+        connect_with(stream, refuse, host).await
     }
 
     pub fn control(&self) -> ControlClient {
@@ -536,19 +518,20 @@ fn warn_of_expiry(context: &str, expires_at: Timestamp) {
     }
 }
 
-/// Creates a channel on an open connection. After an interruption, it calls `reconnect`.
+/// Uses an open stream to the daemon at `host`. After an interruption, it calls `reconnect`.
 async fn connect_with<S, F>(
     initial_stream: S,
     reconnect: impl Fn() -> F + Send + 'static,
-) -> Result<Channel, tonic::transport::Error>
+    host: &str,
+) -> Result<Connection, Error>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     F: Future<Output = std::io::Result<S>> + Send + 'static,
 {
-    let initial_stream = Arc::new(Mutex::new(Some(initial_stream)));
+    let mut initial_stream = Some(initial_stream);
     let connect = move |_: tonic::transport::Uri| {
         // The first call takes the open stream. For later calls, `Err` is a future that reconnects.
-        let stream_or_future = initial_stream.lock().take().ok_or_else(&reconnect);
+        let stream_or_future = initial_stream.take().ok_or_else(&reconnect);
         async move {
             match stream_or_future {
                 Ok(stream) => Ok(TokioIo::new(stream)),
@@ -560,8 +543,9 @@ where
     let endpoint = Endpoint::from_static("http://swarmd")
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .max_frame_size(transport::tls::BULK_BYTES);
-    let connector = tower::service_fn(connect);
-    endpoint.connect_with_connector(connector).await
+    let connected = endpoint.connect_with_connector(tower::service_fn(connect)).await;
+    let closed = |error| format!("the daemon at {host} closed the connection: {error}");
+    connected.map(Connection::new).map_err(|error| Error::Connect(closed(error)))
 }
 
 pub async fn open_socket(path: &Path) -> Result<UnixStream, Error> {

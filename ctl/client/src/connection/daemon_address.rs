@@ -1,6 +1,5 @@
 //! Addresses of daemons: a Unix socket on this machine, or another machine that `ssh` reaches.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -34,7 +33,10 @@ impl DaemonAddress {
 }
 
 /// `ssh://[USER@]HOST[:PORT][/SOCKET]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// Shows only the host, for messages. This is not the syntax that `from_str` reads.
+#[derive(Clone, Debug, derive_more::Display, PartialEq, Eq)]
+#[display("{host}")]
 pub struct SshHost {
     pub user: Option<String>,
     pub host: String,
@@ -99,13 +101,6 @@ fn is_safe_word(word: &str, extra_chars: &str) -> bool {
             || extra_chars.contains(character)
     };
     !word.is_empty() && !word.starts_with('-') && word.chars().all(is_allowed)
-}
-
-/// Shows only the host, for messages. This is not the syntax that `from_str` reads.
-impl fmt::Display for SshHost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.host)
-    }
 }
 
 #[cfg(test)]

@@ -6,23 +6,19 @@ use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use proto::control::control_client::ControlClient;
-use proto::control::{Filter, ListNodesRequest};
 use proto::convert::NodeView;
-use proto::rpc;
 use proto::rpcs::control;
 use tokio::sync::OnceCell;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
-use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Error};
 use tower::Service;
 use types::feature_level::{FEATURE_LEVEL, of_node};
 use types::node::NodeState;
 
 use crate::connection::consent::Consent;
-use crate::connection::stale::ControlChannel;
+use crate::connection::stale::{ControlChannel, list_managers};
 use crate::output;
 
 /// The note after the first use of a feature that the previous release lacks.
@@ -76,10 +72,7 @@ impl Service<Request<Body>> for CheckedChannel {
 
 pub(super) async fn check_managers(channel: Channel) -> Result<(), Status> {
     // The answer of one manager suffices, and does not wait for a leader.
-    let client = ControlClient::new(rpc::Channel::new(channel))
-        .with_metadata(proto::STALE_KEY, MetadataValue::from_static("true"));
-    let filters = vec![Filter { key: "role".to_owned(), value: "manager".to_owned() }];
-    let managers = client.list_nodes(ListNodesRequest { filters }).await?.into_views();
+    let managers = list_managers(channel).await?.into_views();
     check_levels(&managers.map_err(|error| Status::internal(error.to_string()))?)
 }
 

@@ -36,8 +36,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::error::Error;
 use crate::output::{self, Stream};
 pub use syntax::detach_keys::DetachKeys;
+pub(crate) use terminal::TerminalMode;
 pub use terminal::size;
-use terminal::{RawTerminal, SignalEvent, SignalListener};
+use terminal::{SignalEvent, SignalListener};
 
 const READ_BYTES: usize = 32 << 10;
 
@@ -183,7 +184,7 @@ impl Session {
         let mut signals = SignalListener::new(handles_other_signals).map_err(failed)?;
         // The terminal stays in raw mode until this guard is dropped.
         let _raw_mode =
-            if self.options.is_raw() { Some(RawTerminal::enter().map_err(failed)?) } else { None };
+            self.options.is_raw().then(TerminalMode::raw).transpose().map_err(failed)?;
         let mut stdin = tokio::io::stdin();
         let mut input = vec![0; READ_BYTES];
         // A permit borrows its sender, so this clone leaves `self` free for the other branches.
@@ -240,11 +241,10 @@ impl Session {
     }
 
     fn print(&self, stream: Stream, bytes: &[u8]) -> Result<(), Error> {
-        if self.hidden_streams.contains(&stream) {
-            Ok(())
-        } else {
-            Ok(output::program(stream, bytes)?)
+        if !self.hidden_streams.contains(&stream) {
+            output::program(stream, bytes)?;
         }
+        Ok(())
     }
 
     /// Sends input, without the keys that detach from the program.

@@ -9,9 +9,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use proto::control::control_client::ControlClient;
+use proto::control::{Filter, ListNodesRequest, ListNodesResponse};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Error};
 use tower::Service;
 
@@ -60,6 +63,14 @@ impl Service<Request<Body>> for ControlChannel {
         }
         .boxed()
     }
+}
+
+/// Lists the managers without waiting for a leader, and without a warning of stale data.
+pub(super) async fn list_managers(channel: Channel) -> Result<ListNodesResponse, Status> {
+    let client = ControlClient::new(proto::rpc::Channel::new(channel))
+        .with_metadata(proto::STALE_KEY, MetadataValue::from_static("true"));
+    let filters = vec![Filter { key: "role".to_owned(), value: "manager".to_owned() }];
+    client.list_nodes(ListNodesRequest { filters }).await
 }
 
 /// Fails if the managers have only answered this command from an old state. In such a state, a write

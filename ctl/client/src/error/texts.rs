@@ -3,6 +3,9 @@
 
 use tonic::Status;
 
+/// The words of a refusal that has become a text before its command was known.
+pub(super) const UNNAMED_REFUSAL: &str = "may not call this command";
+
 /// Whether the request was denied because the certificate is not that of an operator.
 pub(super) fn is_denied_to_role(status: &Status) -> bool {
     let prefixes = ["a remote reader may not call ", "a remote deployer may not call "];

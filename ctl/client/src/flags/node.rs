@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::StreamExt as _;
-use proto::control::ListNodesRequest;
 use types::Node;
 
 use crate::connection::connect::{Connection, Host};
@@ -126,8 +125,7 @@ async fn with_timeout(
 }
 
 pub async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
-    Ok(list.into_views()?.into_iter().map(|view| view.node).collect())
+    Ok(connection.list_nodes().await?.into_iter().map(|view| view.node).collect())
 }
 
 /// The rows of all nodes in the order of their hostnames, and an error for each missing node.

@@ -5,13 +5,12 @@ use std::fs::File;
 use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
 
-use rustix::termios::{
-    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
-};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 
 use types::text_file;
 use zeroize::Zeroizing;
 
+use crate::connection::session::TerminalMode;
 use crate::error::Error;
 use crate::output;
 
@@ -38,7 +37,7 @@ pub fn from_flag_or_file(
         (None, Some(path)) => {
             let text = File::open(path)
                 .and_then(|file| read_secret(file.take(LINE_LEN_MAX)))
-                .map_err(|source| Error::File { path: path.to_owned(), source })?;
+                .map_err(Error::at(path))?;
             single_word(input_name, &text)
         }
         (None, None) => Err(Error::Usage(format!(
@@ -83,7 +82,7 @@ pub fn backup_key(file: Option<&Path>, purpose: KeyUse) -> Result<Zeroizing<Vec<
         Some(path) => {
             File::open(path)
                 .and_then(|opened| opened.take(BACKUP_KEY_LEN_MAX).read_to_end(&mut key))
-                .map_err(|source| Error::File { path: path.to_owned(), source })?;
+                .map_err(Error::at(path))?;
         }
         None if !std::io::stdin().is_terminal() => {
             let problem = "cannot prompt for the passphrase: use --key-file FILE";
@@ -129,7 +128,7 @@ pub fn prompt(input_name: &str) -> Result<String, Error> {
     let failed = |error| unreadable(input_name, &error);
     let mut input = std::io::stdin();
     output::prompt(format!("Enter {input_name}: "));
-    let no_echo = NoEcho::new().map_err(failed)?;
+    let no_echo = TerminalMode::enter(OptionalActions::Flush, disable_echo).map_err(failed)?;
     // A terminal returns one line at a time.
     let mut buffer = vec![0; usize::try_from(LINE_LEN_MAX).expect("the limit is only a few KiB")];
     let read = input.read(&mut buffer);
@@ -148,28 +147,11 @@ fn unreadable(input_name: &str, error: &std::io::Error) -> Error {
     Error::Failed(format!("failed to read the {input_name} from standard input: {error}"))
 }
 
-struct NoEcho {
-    original: Termios,
-}
-
-impl NoEcho {
-    fn new() -> std::io::Result<Self> {
-        let original = tcgetattr(std::io::stdin())?;
-        let mut silent = original.clone();
-        // Ctrl-C is read as a character that ends the line, because the signal would leave the
-        // terminal without echo.
-        silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
-        silent.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT as u8;
-        tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent)?;
-        Ok(Self { original })
-    }
-}
-
-impl Drop for NoEcho {
-    fn drop(&mut self) {
-        // This fails only if the terminal was closed.
-        let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.original);
-    }
+fn disable_echo(terminal: &mut Termios) {
+    // Ctrl-C is read as a character that ends the line, because the signal would leave the
+    // terminal without echo.
+    terminal.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    terminal.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT as u8;
 }
 
 fn standard_input(input_name: &str) -> Result<String, Error> {

@@ -51,7 +51,7 @@ fn read_key<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
     let mut bytes = Zeroizing::new(Vec::new());
     std::fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(|source| Error::File { path: path.to_owned(), source })?;
+        .map_err(Error::at(path))?;
     types::text_file::decode(&bytes).parse().map_err(|error| invalid(path, &error))
 }
 

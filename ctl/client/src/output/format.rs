@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use itertools::Itertools as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use template::{Template, TemplateError};
@@ -77,17 +78,14 @@ pub const fn hidden(name: &'static str, header: &'static str) -> Column {
 
 /// Creates a row from columns and their values, in the same order.
 pub fn row<const N: usize>(columns: &[Column; N], values: [Value; N]) -> Row {
-    let mut pairs: Vec<_> =
-        columns.iter().map(|column| column.name.to_owned()).zip(values).collect();
+    let pairs = columns.iter().map(|column| column.name.to_owned()).zip(values);
     // The keys of a JSON row are sorted, as in Docker.
-    pairs.sort_by(|(left, _), (right, _)| left.cmp(right));
-    pairs.into_iter().collect()
+    pairs.sorted_by(|(left, _), (right, _)| left.cmp(right)).collect()
 }
 
 /// Labels in a list: `name=value,name=value`.
 pub fn labels(labels: &Labels) -> Value {
-    let pairs = labels.iter().map(|(name, value)| format!("{name}={value}"));
-    pairs.collect::<Vec<_>>().join(",").into()
+    labels.iter().map(|(name, value)| format!("{name}={value}")).join(",").into()
 }
 
 /// Prints a list: only the IDs or names, with the given format, or as a table.

@@ -12,8 +12,18 @@ use crate::output::format::{Format, print_objects};
 pub async fn print_each(
     keys: Vec<String>,
     format: Option<&Format>,
-    mut find: impl AsyncFnMut(String) -> Result<Value, Error>,
+    find: impl AsyncFnMut(String) -> Result<Value, Error>,
 ) -> Result<(), Error> {
+    let (objects, errors) = find_each(keys, find).await;
+    print_objects(&objects, format)?;
+    Error::join(errors)
+}
+
+/// Looks up the keys one after the other. Returns what was found, and the errors of the others.
+pub async fn find_each<T>(
+    keys: Vec<String>,
+    mut find: impl AsyncFnMut(String) -> Result<T, Error>,
+) -> (Vec<T>, Vec<Error>) {
     let mut objects = vec![];
     let mut errors = vec![];
     for key in keys {
@@ -22,8 +32,7 @@ pub async fn print_each(
             Err(error) => errors.push(error),
         }
     }
-    print_objects(&objects, format)?;
-    Error::join(errors)
+    (objects, errors)
 }
 
 /// Inspects the container to which the client is bound, and returns the typed document.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use itertools::Itertools as _;
 use proto::control::{Filter, ListServicesRequest, ListTasksRequest};
 pub use report::without_digest;
 use types::id::SHORT_ID_LEN;
@@ -196,16 +197,14 @@ fn trial_remark(task: &Task, trials: &Trials) -> Option<String> {
 /// Published ports of the node that forward to this task only, such as `*:32768->80/tcp`.
 fn ports(task: &Task) -> String {
     let opened = task.status.container_status.iter().flat_map(|container| &container.ports);
-    let texts: Vec<String> = opened
-        .map(|port| {
-            let host_ip = port.host_ip.map_or("*".to_owned(), |ip| match ip {
-                std::net::IpAddr::V4(ip) => ip.to_string(),
-                std::net::IpAddr::V6(ip) => format!("[{ip}]"),
-            });
-            let PublishedPort { published_port, target_port, protocol, .. } = port;
-            format!("{host_ip}:{published_port}->{target_port}/{protocol}")
-        })
-        .collect();
+    let mut texts = opened.map(|port| {
+        let host_ip = port.host_ip.map_or("*".to_owned(), |ip| match ip {
+            std::net::IpAddr::V4(ip) => ip.to_string(),
+            std::net::IpAddr::V6(ip) => format!("[{ip}]"),
+        });
+        let PublishedPort { published_port, target_port, protocol, .. } = port;
+        format!("{host_ip}:{published_port}->{target_port}/{protocol}")
+    });
     texts.join(",")
 }
 

@@ -107,3 +107,50 @@ fn path_that_no_backup_can_have_is_named() {
         assert_eq!(warnings.contains(expected.unwrap_or("omit")), expected.is_some(), "{warnings}");
     }
 }
+
+fn load_staging(files: &FakeSource) -> crate::Project {
+    let environment = Some("staging".to_owned());
+    crate::load(&crate::Input { environment, ..super::default_input(COMPOSE_STACK) }, files)
+        .unwrap()
+}
+
+#[test]
+fn route_of_an_environment_replaces_the_inherited_one() {
+    let setting = |host: &str| format!("x-swarm: {{route: ['{host},service=a,port=80']}}\n");
+    let label =
+        |host: &str| format!("services: {{a: {{deploy: {{labels: [swarm.route={host}]}}}}}}\n");
+    for inherited in [setting("x.org"), label("x.org")] {
+        for own in [setting("${HOST}"), label("$HOST")] {
+            let files = FakeSource::new("services: {a: {image: i}}")
+                .with_file("compose.override.yaml", &inherited)
+                .with_file("compose.staging.yaml", &own)
+                .with_file(".env", "HOST=x.org")
+                .with_file(".env.staging", "HOST=y.org");
+            let stack = load_staging(&files).stack();
+            assert_eq!(stack.name, "app-staging");
+            assert_eq!(stack.services[0].labels[ROUTE], "y.org", "{inherited}{own}");
+        }
+    }
+}
+
+#[test]
+fn lines_of_the_error_separate_an_environment_from_production() {
+    let main = "
+services:
+  a: {image: i, ports: ['81:80', '90:90'], volumes: ['v:/v', 'w:/w:ro', '/srv/a:/a', '/srv/b:/b:ro']}
+  b: {image: i, volumes: ['n:/n', './own:/own'], deploy: {labels: {swarm.route: 'y.org/b,port=81'}}}
+volumes:
+  v: {name: data}
+  w: {external: true}
+  n: {driver_opts: {type: nfs, o: addr=nas, device: ':/shop'}}
+x-swarm: {route: 'x.org,port=80'}";
+    let files = FakeSource::new(main).with_file(".env.staging", "");
+    let production = files.load(COMPOSE_STACK).unwrap().stack().services;
+    let error = load_staging(&files).check_separation("staging", &production).unwrap_err();
+    let (problem, lines) = error.split_once('\n').unwrap();
+    let shared = "route x.org, the route y.org/b, the port 90/tcp, the volume :/shop, the volume data, \
+                  the volume w, the path /srv/a of production";
+    assert!(problem.contains(shared), "{error}");
+    let separated = load_staging(&files.with_file("compose.staging.yaml", lines));
+    assert_eq!(separated.check_separation("staging", &production), Ok(()), "{lines}");
+}

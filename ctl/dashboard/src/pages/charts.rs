@@ -58,6 +58,9 @@ pub(super) fn resources_and_requests(view: &View<'_>) -> Html {
 }
 
 fn charts(view: &View<'_>, others: &[Chart]) -> Html {
+    if view.swarm.is_confined {
+        return Html::default();
+    }
     let machine = machine(view);
     let cpu_limit = match machine {
         Some(machine) => Some(machine.total_milli_cpus as f64 / 1e3),

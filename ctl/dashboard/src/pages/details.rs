@@ -1,7 +1,7 @@
 //! The pages of one stack, service or node.
 
 use maud::{Html, html};
-use report::{NodeView, ServiceView};
+use report::{NodeView, ServiceView, Subject};
 use syntax::human;
 use types::deployment::Outcome;
 use types::node::Availability;
@@ -95,19 +95,21 @@ fn tabs(
         (Tab::Logs, "/logs", "Logs"),
         (Tab::Settings, "/settings", "Settings"),
         (Tab::History, "/history", "History"),
+        (Tab::Events, "/events", "Events"),
     ];
+    let absent = if kind == "services" { Tab::Events } else { Tab::Settings };
     html! {
         (findings(view, |subject| services.iter().any(|service| subject.is_service(service.name()))))
         div { (streams::last_output(view).unwrap_or_default()) }
         div { (releases::cards(view).unwrap_or_default()) }
         nav.tabs aria-label="Views" {
-            @for (link_tab, path, title) in links.into_iter().filter(|(tab, ..)| *tab != Tab::Settings || kind == "services") {
+            @for (link_tab, path, title) in links.into_iter().filter(|(tab, ..)| *tab != absent) {
                 @let current = (link_tab == tab).then_some("page");
                 a href={ (object_url(kind, name)) (path) } aria-current=[current] { (title) }
             }
         }
         @match tab {
-            Tab::Logs => (streams::logs(view)),
+            Tab::Logs | Tab::Events => (streams::logs(view)),
             Tab::Settings => @for service in &services { (settings::page(view, service)) },
             Tab::History => (history(view, name, rollback)),
             Tab::Tasks => {
@@ -153,7 +155,7 @@ fn history(view: &View<'_>, name: &str, rollback: Verb) -> Html {
 
 pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Html {
     let node = &node_view.node;
-    let name = node.hostname();
+    let is_own = view.swarm.own_node == Some(node.id);
     let description = node.description.clone().unwrap_or_default();
     let node_button = |verb| button(view.swarm, verb, &node.id.to_string());
     let serves_routes = node_view.has_proxy && !view.swarm.routes.is_empty();
@@ -185,7 +187,7 @@ pub(super) fn node(view: &View<'_>, node_view: &NodeView) -> Html {
             @if node.spec.availability != Availability::Drain { (node_button(Verb::Drain)) }
         }
         (details)
-        (findings(view, |subject| subject.is_service(&name)))
+        (findings(view, |subject| *subject == Subject::of_node(node) || (is_own && *subject == Subject::Daemon)))
         @if serves_routes { (charts::resources_and_requests(view)) }
         @else { (charts::resources(view)) }
         (section("Tasks", lists::tasks(view)))

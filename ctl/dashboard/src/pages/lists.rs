@@ -1,8 +1,9 @@
 //! Tables of the objects that the page and the user's filter text select. A table without rows is
 //! `None`. `view.feeds.matches` applies the filter to texts, and `view.shows` also to labels.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
 use maud::{Html, html};
 use report::{NodeView, ServiceView, Snapshot};
 use syntax::human;
@@ -144,10 +145,8 @@ fn task_table(view: &View<'_>, tasks: Vec<&Task>) -> Option<Html> {
 }
 
 pub(super) fn nodes(view: &View<'_>) -> Option<Html> {
-    let mut tasks_per_node = HashMap::<_, usize>::new();
-    for task in view.swarm.tasks.iter().filter(|task| view.swarm.is_running(task)) {
-        *tasks_per_node.entry(task.node_id).or_default() += 1;
-    }
+    let running = view.swarm.tasks.iter().filter(|task| view.swarm.is_running(task));
+    let tasks_per_node = running.counts_by(|task| task.node_id);
     let address_of = |node: &Node| node.status.addr.map(|ip| ip.to_string()).unwrap_or_default();
     let nodes = view.swarm.nodes_by_name().into_iter().filter(|NodeView { node, .. }| {
         view.shows(&[&node.hostname(), &node.id.to_string(), &address_of(node)], &node.spec.labels)

@@ -45,7 +45,7 @@ fn card(view: &View<'_>, service_view: &ServiceView) -> Option<Html> {
             }
             @if let Some(trial) = trial {
                 (steps(service_view, trial))
-                (comparison(view, service_view, trial))
+                @if !view.swarm.is_confined { (comparison(view, service_view, trial)) }
             } @else {
                 label {
                     (service_view.updated) " of " (service_view.desired) " tasks are updated"

@@ -26,7 +26,7 @@ pub(super) fn filter(view: &View<'_>) -> Html {
 pub(super) fn logs(view: &View<'_>) -> Html {
     let tasks: HashMap<_, _> = view.tasks().into_iter().map(|task| (task.id, task)).collect();
     let empty_note =
-        if view.feeds.filter.is_empty() { "No lines yet." } else { "No recent line matches." };
+        if view.feeds.filter.is_empty() { "No lines yet." } else { "No line matches yet." };
     html! {
         .line {
             (filter(view))
@@ -63,11 +63,7 @@ pub(super) fn requests(view: &View<'_>, host: &str) -> Option<Html> {
     let route = view.swarm.routes.iter().find(|route| route.status.route.host == host)?;
     Some(html! {
         header { h1 { "Requests to " (host) } (site_link(view.swarm, &route.status.route)) }
-        @if view.swarm.is_reader {
-            p.note { "The access log needs the role operator." }
-        } @else {
-            (logs(view))
-        }
+        (logs(view))
     })
 }
 
@@ -108,6 +104,7 @@ pub(super) fn last_output(view: &View<'_>) -> Option<Html> {
     let newest = lines.back().map(|(_, line)| &line.task_id);
     let own =
         lines.iter().rev().take(LAST_LINES).take_while(|(_, line)| Some(&line.task_id) == newest);
+    let has_printed = newest.is_some_and(|id| id == task.id.as_str());
     let texts: Vec<_> =
         own.map(|(_, line)| without_colors(&String::from_utf8_lossy(&line.line))).collect();
     Some(html! {
@@ -117,8 +114,12 @@ pub(super) fn last_output(view: &View<'_>) -> Option<Html> {
                 span.note { (ago(view.now, task.status.timestamp)) }
                 a href={ (object_url("services", &task.service_name)) "/logs" } { "All logs" }
             }
-            @if texts.is_empty() { p.note { "It has printed nothing." } }
-            @else { pre { @for text in texts.iter().rev() { (text) "\n" } } }
+            @if !has_printed { p.note {
+                @if view.feeds.read_task == Some(task.id) { "It has printed nothing." }
+                @else { "The logs of node " (node_link(view.swarm.node_of(task))) " are not available yet." }
+                @if !texts.is_empty() { " An earlier task has printed:" }
+            } }
+            @if !texts.is_empty() { pre { @for text in texts.iter().rev() { (text) "\n" } } }
         }
     })
 }

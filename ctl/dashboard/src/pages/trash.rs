@@ -1,4 +1,4 @@
-//! The trash of all nodes, below the table of volumes.
+//! The trash of all nodes, below the table of volumes and the results of a search.
 
 use maud::{Html, html};
 use syntax::human;
@@ -8,16 +8,20 @@ use crate::backend::TrashedVolume;
 use crate::parts::{self, ago, button, button_with_number, node_link, table};
 use crate::view::View;
 
-pub(super) fn section(view: &View<'_>) -> Html {
-    let trash = &view.feeds.trash;
-    let shown = trash
-        .entries
-        .iter()
-        .filter(|trashed| view.feeds.matches([&*trashed.entry.volume, &*trashed.entry.id]));
+/// The entries that match the filter; `None` if there are none.
+pub(super) fn entries(view: &View<'_>) -> Option<Html> {
+    let all = view.feeds.trash.entries.iter();
+    let shown =
+        all.filter(|trashed| view.feeds.matches([&*trashed.entry.volume, &*trashed.entry.id]));
     let node = if view.swarm.is_swarm() { "Node" } else { "" };
     let columns = ["Volume", "ID", node, "Size", "Since", "Reason", ""];
+    table(&columns, shown, |trashed| row(view, trashed))
+}
+
+pub(super) fn section(view: &View<'_>) -> Html {
+    let trash = &view.feeds.trash;
     html! {
-        (parts::section("Trash", table(&columns, shown, |trashed| row(view, trashed))))
+        (parts::section("Trash", entries(view)))
         @if !trash.unlisted.is_empty() {
             p.note { "The trash of these nodes is not shown: " (trash.unlisted.join(", ")) "." }
         }

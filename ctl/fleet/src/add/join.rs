@@ -19,7 +19,7 @@ use types::{Node, NodeId, NodeRole, NodeSpec};
 
 use crate::machine::Machine;
 use crate::progress::Line;
-use crate::swarm::{Swarm, list_nodes, retry};
+use crate::swarm::{Swarm, retry};
 
 const TOKEN_NANOS: u64 = Duration::from_secs(600).as_nanos() as u64;
 /// The part of a hostname that fits into the name of a token.
@@ -128,7 +128,7 @@ impl<'a> Joiner<'a> {
     }
 
     async fn ready_node(&self, id: &str) -> Result<Node, Error> {
-        let nodes = self.swarm.call(list_nodes).await?;
+        let nodes = self.swarm.call(Connection::list_nodes).await?;
         let view = nodes.into_iter().find(|view| view.node.id.as_str() == id);
         let problem = match view {
             Some(view)

@@ -3,9 +3,7 @@
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{
-    FinishUpgradeRequest, ListBackupsRequest, ListRoutesRequest, ListServicesRequest,
-};
+use proto::control::{FinishUpgradeRequest, ListBackupsRequest, ListRoutesRequest};
 use types::route::RouteList;
 
 use super::Upgrade;
@@ -35,9 +33,8 @@ pub(super) async fn run(flags: &Upgrade, connection: &Connection) -> Result<(), 
 
 /// Lists the published ports, some of which may only work because they bypass a firewall.
 async fn print_ports(connection: &Connection) -> Result<(), Error> {
-    let list = connection.control().list_services(ListServicesRequest::default()).await?;
     let mut lines = vec![];
-    for view in list.into_views()? {
+    for view in connection.list_services().await? {
         let ports = view.service.endpoint.ports.iter();
         let public = ports.filter(|port| port.host_ip.is_none_or(|address| !address.is_loopback()));
         let numbers =

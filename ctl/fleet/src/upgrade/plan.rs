@@ -133,16 +133,14 @@ async fn decide(
         }
         Installation::Apt => Ok(Action::Skip(MANAGED_BY_APT)),
         Installation::Archive | Installation::Deb | Installation::Rpm => {
-            match lack_of_space(status.free_bytes) {
-                Some(problem) if !is_started => Err(Error::Failed(problem)),
-                Some(_) | None => {
-                    // All files are verified before the first node changes.
-                    if let Some(release) = release {
-                        release.package(&variant).await?;
-                    }
-                    Ok(Action::Install(Target { version, variant, is_started }))
-                }
+            if !is_started && let Some(problem) = lack_of_space(status.free_bytes) {
+                return Err(Error::Failed(problem));
             }
+            // All files are verified before the first node changes.
+            if let Some(release) = release {
+                release.package(&variant).await?;
+            }
+            Ok(Action::Install(Target { version, variant, is_started }))
         }
     }
 }

@@ -99,7 +99,7 @@ pub(super) enum Archive {
 impl Archive {
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Error> {
         Ok(match self {
-            Self::File(path) => Box::new(File::open(path).map_err(|source| failed(path, source))?),
+            Self::File(path) => Box::new(File::open(path).map_err(Error::at(path))?),
             Self::Stdin(start) => Box::new(start.as_slice().chain(std::io::stdin())),
         })
     }
@@ -210,25 +210,21 @@ fn is_archive(start: &[u8]) -> bool {
 fn read_start(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(bytes_max).read_to_end(&mut bytes));
-    read.map_err(|source| failed(path, source))?;
+    read.map_err(Error::at(path))?;
     Ok(bytes)
 }
 
 fn read_stdin(bytes_max: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let read = std::io::stdin().take(bytes_max).read_to_end(&mut bytes);
-    read.map_err(|source| failed(Path::new("standard input"), source))?;
+    read.map_err(Error::at(Path::new("standard input")))?;
     Ok(bytes)
-}
-
-fn failed(path: &Path, source: std::io::Error) -> Error {
-    Error::File { path: path.to_owned(), source }
 }
 
 /// Lists the files of a context without the ignored ones.
 pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
     let listed_at_ns = Timestamp::now().0;
-    let absolute_path = directory.canonicalize().map_err(|source| failed(directory, source))?;
+    let absolute_path = directory.canonicalize().map_err(Error::at(directory))?;
     let uname = rustix::system::uname();
     let mut listed = Listed {
         origin: format!("{}:{}", uname.nodename().to_string_lossy(), absolute_path.display()),
@@ -248,7 +244,7 @@ fn list_dir(
 ) -> Result<(), Error> {
     let mut entries = std::fs::read_dir(directory)
         .and_then(Iterator::collect::<std::io::Result<Vec<_>>>)
-        .map_err(|source| failed(directory, source))?;
+        .map_err(Error::at(directory))?;
     entries.sort_by_cached_key(std::fs::DirEntry::file_name);
     for entry in entries {
         let name = entry.file_name();
@@ -265,7 +261,7 @@ fn list_dir(
             }
             continue;
         }
-        let metadata = entry.metadata().map_err(|source| failed(&entry.path(), source))?;
+        let metadata = entry.metadata().map_err(|source| Error::at(&entry.path())(source))?;
         let kind = metadata.file_type();
         let is_special = !(kind.is_dir() || kind.is_file() || kind.is_symlink());
         // An ignored directory is still entered, because an exception can match inside it.
@@ -273,7 +269,7 @@ fn list_dir(
             continue;
         }
         let link_target = if kind.is_symlink() {
-            std::fs::read_link(entry.path()).map_err(|source| failed(&entry.path(), source))?
+            std::fs::read_link(entry.path()).map_err(Error::at(&entry.path()))?
         } else {
             PathBuf::new()
         };

@@ -135,9 +135,9 @@ impl Secret {
 
     pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         match &self.source {
-            SecretSource::File(path) => std::fs::read(path)
-                .map(Zeroizing::new)
-                .map_err(|source| Error::File { path: path.clone(), source }),
+            SecretSource::File(path) => {
+                std::fs::read(path).map(Zeroizing::new).map_err(Error::at(path))
+            }
             SecretSource::Value(value) => Ok(Zeroizing::new(value.bytes().to_vec())),
             SecretSource::Variable(name) => {
                 let value = std::env::var(name).map_err(|_| {

@@ -126,14 +126,9 @@ pub(super) fn prepare(
         |problem: &str| Error::Failed(format!("services.{}.build: {problem}", service.name));
     let section = service.build.as_ref().ok_or_else(|| failed("it is missing"))?;
     let tag = format!("--tag={}", service.image());
-    let contexts: Vec<String> = section
-        .services
-        .iter()
-        .filter_map(|(name, base)| {
-            let image = base_images.get(base)?;
-            Some(format!("--build-context={name}=docker-image://{image}"))
-        })
-        .collect();
+    let contexts = Vec::from_iter(section.services.iter().filter_map(|(name, base)| {
+        Some(format!("--build-context={name}=docker-image://{}", base_images.get(base)?))
+    }));
     // Clap rejects a repeated switch, so those of the file that `flags` also has are dropped.
     let file_flags = section.flags.iter().map(String::as_str).filter(|flag| !flags.contains(flag));
     let arguments = file_flags

@@ -1,7 +1,5 @@
 //! Reports a build to its user: the ID and tags of the image, `--iidfile` and `--metadata-file`.
 
-use std::path::Path;
-
 use ctl_client::error::Error;
 use ctl_client::output;
 use proto::builds::Built;
@@ -19,7 +17,7 @@ impl Build {
     /// Writes the files of `--iidfile` and `--metadata-file`, and prints the image ID and tags.
     pub(super) fn report_result(&self, built: &Built) -> Result<(), Error> {
         if let Some(path) = &self.iidfile {
-            write_file(path, &built.id)?;
+            std::fs::write(path, &built.id).map_err(Error::at(path))?;
         }
         if let Some(path) = &self.metadata_file {
             // These keys are those of the metadata file of Buildx.
@@ -28,7 +26,7 @@ impl Build {
                 "containerimage.digest": built.digest,
                 "image.name": self.tag.join(","),
             });
-            write_file(path, &format!("{metadata:#}\n"))?;
+            std::fs::write(path, format!("{metadata:#}\n")).map_err(Error::at(path))?;
         }
         // If `--output` writes an archive to standard output, more text would corrupt it.
         if self.output.iter().any(Output::is_standard_output) {
@@ -44,8 +42,4 @@ impl Build {
         }
         Ok(())
     }
-}
-
-fn write_file(path: &Path, text: &str) -> Result<(), Error> {
-    std::fs::write(path, text).map_err(|source| Error::File { path: path.to_owned(), source })
 }

@@ -1,11 +1,10 @@
 //! `swarmctl compose config`
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use compose::Service;
 use ctl_client::error::Error;
 use ctl_client::output;
+use itertools::Itertools as _;
 
 use super::project::ProjectFlags;
 
@@ -37,8 +36,7 @@ impl Config {
         let project = flags.read()?;
         let services = project.start_order().into_iter();
         let lines: Vec<&str> = if self.images {
-            let images: BTreeSet<&str> = services.map(Service::image).collect();
-            images.into_iter().collect()
+            services.map(Service::image).sorted().dedup().collect()
         } else if self.services {
             services.map(|service| service.name.as_str()).collect()
         } else if self.networks {

@@ -28,23 +28,20 @@ impl Application {
     /// Waits until a dependency fulfills its condition. Its containers already exist, because
     /// services start in dependency order. The failure of an optional dependency is only a warning.
     pub(super) async fn wait_for_dependency(&self, dependency: &Dependency) -> Result<(), Error> {
-        match self.wait_for_condition(dependency).await {
-            Err(Error::Failed(problem)) if !dependency.required => {
-                output::note(format_args!("warning: {problem}"));
-                Ok(())
-            }
-            result => result,
-        }
-    }
-
-    async fn wait_for_condition(&self, dependency: &Dependency) -> Result<(), Error> {
         let name = &dependency.service;
-        match dependency.condition {
+        let awaited = match dependency.condition {
             DependencyCondition::Started => Ok(()),
             DependencyCondition::Healthy => {
                 self.wait_until_healthy(name, HealthCheck::Required).await
             }
             DependencyCondition::Completed => self.wait_until_completed(name).await,
+        };
+        match awaited {
+            Err(Error::Failed(problem)) if !dependency.required => {
+                output::note(format_args!("warning: {problem}"));
+                Ok(())
+            }
+            result => result,
         }
     }
 

@@ -25,9 +25,7 @@ impl Machine {
     /// Reads an application, and prints its warnings.
     pub fn load(&self, input: &Input) -> Result<Project, Error> {
         let project = self.load_quietly(input)?;
-        for warning in &project.warnings {
-            output::note(format_args!("warning: {warning}"));
-        }
+        output::warnings(&project.warnings);
         Ok(project)
     }
 

@@ -8,13 +8,14 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::service_logs::Logs;
-use proto::containers::{ReadLogsRequest, WaitRequest};
+use proto::containers::WaitRequest;
 use proto::local::Container;
 use proto::logs::{LogLine, LogOptions, LogStream};
 use tokio::task::JoinSet;
 use types::Timestamp;
 
 use crate::container::ls::is_running;
+use crate::logs::read;
 
 /// Delay after the exit of a container before checking whether it has restarted.
 const RESTART_CHECK_DELAY: Duration = Duration::from_millis(200);
@@ -76,20 +77,6 @@ pub(super) async fn print(
         errors.extend(result.err());
     }
     Error::join(errors)
-}
-
-async fn read(
-    connection: &Connection,
-    id: &str,
-    options: LogOptions,
-    mut print_line: impl FnMut(&LogLine) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let request = ReadLogsRequest { options: Some(options) };
-    let mut batches = connection.container(id)?.read_logs(request).await?;
-    while let Some(batch) = batches.message().await? {
-        batch.lines.iter().try_for_each(&mut print_line)?;
-    }
-    Ok(())
 }
 
 /// Prints the output of a container after `prefix`, across restarts, until it stays stopped or

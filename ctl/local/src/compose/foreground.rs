@@ -116,13 +116,9 @@ impl Foreground {
                     let connection = existing.connection.clone();
                     let container = (*container).clone();
                     followers.spawn(async move {
+                        let prefix = Some(source.prefix.as_str());
                         // A container can be replaced at any time, so errors are expected.
-                        drop(
-                            until_end(&connection, &container, Some(&source.prefix), since, |_| {
-                                false
-                            })
-                            .await,
-                        );
+                        drop(until_end(&connection, &container, prefix, since, |_| false).await);
                         container.id
                     });
                 }

@@ -12,12 +12,12 @@ use ctl_client::output::human;
 use ctl_client::output::task_list::without_digest;
 use proto::daemon::{ListImagesRequest, RemoveImageRequest};
 use tonic::Code;
-use types::id::short_id;
 use types::image::Reference;
 
 use super::existing::Existing;
 use super::ls::print_compose_list;
 use super::project::ProjectFlags;
+use crate::cells::{short_digest, split_tag};
 
 const COLUMNS: [Column; 5] = [
     shown("ContainerName", "CONTAINER"),
@@ -62,16 +62,14 @@ impl Images {
             } else {
                 without_digest(&container.image)
             };
-            // A colon before a slash belongs to the port of a registry, and starts no tag.
-            let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-            let (repository, tag) = tagged.unwrap_or((name, "latest"));
+            let (repository, tag) = split_tag(name).unwrap_or((name, "latest"));
             let image = images.iter().find(|image| image.id == *id);
             let size = image.map(|image| human::size(image.size_bytes));
             let cells = [
                 container.name.clone().into(),
                 repository.into(),
                 tag.into(),
-                short_id(id.trim_start_matches("sha256:")).into(),
+                short_digest(id).into(),
                 size.unwrap_or_default().into(),
             ];
             rows.push(row(&COLUMNS, cells));

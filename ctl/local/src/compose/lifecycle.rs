@@ -156,9 +156,7 @@ impl Rm {
         let mut errors = vec![];
         // Dependents are removed first.
         for container in to_remove.into_iter().rev() {
-            if let Err(error) = remove(&existing.connection, container, anonymous).await {
-                errors.push(error);
-            }
+            errors.extend(remove(&existing.connection, container, anonymous).await.err());
         }
         Error::join(errors)
     }

@@ -1,6 +1,6 @@
 //! `swarmctl compose ls`: lists the applications, which the labels of containers call projects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use clap::Args;
 use compose::{FILES_LABEL, PROJECT_LABEL};
@@ -10,6 +10,7 @@ use ctl_client::flags::filter::Filters;
 use ctl_client::flags::list::{ListFlags, help};
 use ctl_client::output;
 use ctl_client::output::format::{Column, Format, Row, print_list, row, shown};
+use itertools::Itertools as _;
 use proto::local::Container;
 
 use super::application::{all_local_containers, is_one_off};
@@ -52,16 +53,13 @@ impl Ls {
 }
 
 fn project_row(name: &str, containers: &[&Container]) -> Row {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut files: Vec<&str> = vec![];
-    let mut seen = BTreeSet::new();
-    for container in containers {
-        *counts.entry(state_from_message(container.state()).name()).or_default() += 1;
-        let Some(list) = container.labels.get(FILES_LABEL) else { continue };
-        files.extend(list.split(',').filter(|path| seen.insert(*path)));
-    }
-    let states: Vec<_> = counts.iter().map(|(state, count)| format!("{state}({count})")).collect();
-    row(&COLUMNS, [name.into(), states.join(", ").into(), files.join(",").into()])
+    let counts =
+        containers.iter().counts_by(|container| state_from_message(container.state()).name());
+    let states =
+        counts.iter().sorted().map(|(state, count)| format!("{state}({count})")).join(", ");
+    let lists = containers.iter().filter_map(|container| container.labels.get(FILES_LABEL));
+    let files = lists.flat_map(|list| list.split(',')).unique().join(",");
+    row(&COLUMNS, [name.into(), states.into(), files.into()])
 }
 
 /// Prints a list. As in Docker Compose, its JSON is a single array.

@@ -6,10 +6,11 @@ use clap::Args;
 use compose::{Input, PROJECT_LABEL, Project, Service, Target};
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
+use itertools::Itertools as _;
 
 use super::application::{Application, all_local_containers};
 use super::files::{Machine, current_directory};
-use super::{network, volumes};
+use super::network;
 
 #[derive(Args, Debug)]
 pub(super) struct ProjectFlags {
@@ -152,7 +153,7 @@ async fn name_on_node(host: &Host, written_name: String) -> Result<String, Error
         return Ok(written_name);
     }
     let containers = all_local_containers(&connection).await?;
-    let volumes = volumes::list(&connection).await?;
+    let volumes = crate::volume::list(&connection).await?;
     let networks = network::list(&connection).await?;
     let label_values = containers
         .iter()
@@ -188,8 +189,7 @@ pub(super) fn is_selected(names: &[String], service: &str) -> bool {
 
 pub(super) fn find_service<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
     project.services.iter().find(|service| service.name == name).ok_or_else(|| {
-        let known: Vec<_> = project.services.iter().map(|service| service.name.as_str()).collect();
-        let names = known.join(", ");
+        let names = project.services.iter().map(|service| &service.name).join(", ");
         Error::Usage(format!(
             "service {name:?} does not exist, or its profile is not enabled: use {names}"
         ))

@@ -58,7 +58,7 @@ impl Ps {
         }
         let mut containers = list.containers(host).await?;
         // Containers of `compose run`, labeled `True`, are only shown with `--all` or `--status`.
-        if !list.shows_all() && self.status.is_empty() {
+        if !list.all && self.status.is_empty() {
             containers.retain(|container| {
                 container.labels.get(ONE_OFF_LABEL).is_none_or(|value| value != "True")
             });

@@ -27,12 +27,8 @@ impl Application {
             |path: &str| is_of_user(Path::new(path), &self.project.directory, home.as_deref());
         for service in services {
             let container = self.project.container(service, 1);
-            let unsent: Vec<String> = container
-                .spec
-                .task
-                .container
-                .mounts
-                .iter()
+            let mounts = container.spec.task.container.mounts.iter();
+            let unsent: Vec<String> = mounts
                 .filter(|mount| mount.kind == MountKind::Bind && is_own(&mount.source))
                 .map(|mount| format!("{:?}", mount.source))
                 .chain(container.files.iter().map(|file| format!("the content of {:?}", file.path)))

@@ -1,6 +1,5 @@
 //! `swarmctl compose run`
 
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -133,8 +132,7 @@ impl Run {
         let connection = &application.connection;
         let project = &application.project;
         let service = find_service(project, &self.service)?;
-        let is_on_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let has_terminal = is_on_terminal && self.tty && !self.no_tty && !self.detach;
+        let has_terminal = crate::exec::has_terminal() && self.tty && !self.no_tty && !self.detach;
         // The first container of the service is the template for this one.
         let mut container = project.container(service, 1);
         self.set_name_mounts_and_connectivity(project, &mut container)?;

@@ -10,7 +10,7 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::object;
 use proto::daemon::get_status_response::State;
-use proto::daemon::{GetStatusRequest, ListVolumesRequest, RemoveVolumeRequest, Volume};
+use proto::daemon::{GetStatusRequest, RemoveVolumeRequest, Volume};
 use proto::local::Container;
 use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use types::local::LocalSpec;
@@ -19,14 +19,10 @@ use types::volume::ANONYMOUS_LABEL;
 use super::application::is_of_project;
 use crate::container::new::Image;
 use crate::volume::all_nodes::of_managers;
-use crate::volume::reason_to_keep;
+use crate::volume::{list, reason_to_keep};
 
 /// Time limit for asking the managers about the volumes of other nodes.
 const MANAGERS_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
-    Ok(connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes)
-}
 
 /// Checks that external volumes exist, because a container would create an empty one.
 pub(super) async fn check_external(
@@ -112,12 +108,8 @@ pub(super) async fn inherit(
 ) -> Result<(), Error> {
     // A missing image counts as one that declares no volumes.
     let image_json = image.inspect().await?.unwrap_or_default();
-    let mut declared: BTreeSet<String> = image_json["Config"]["Volumes"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(path, _)| clean_path(path))
-        .collect();
+    let paths = image_json["Config"]["Volumes"].as_object().into_iter().flatten();
+    let mut declared: BTreeSet<String> = paths.map(|(path, _)| clean_path(path)).collect();
     // Paths that `volumes_from` provides get no anonymous volume, even if the image declares one.
     for source in &spec.volumes_from {
         let container = source.split_once(':').map_or(source.as_str(), |(name, _mode)| name);

@@ -90,16 +90,13 @@ impl<'a> Watcher<'a> {
                 if rule.reaction == Some(Reaction::Rebuild) && service.build.is_none() {
                     return Err(Error::Failed(format!("{key}: rebuild needs a section build")));
                 }
+                let path = rule.path.display();
                 if rule.target.is_some() && service.mounts(&rule.path) {
-                    let path = rule.path.display();
                     output::note(format!("warning: {key}: {path} is not watched: it is mounted"));
                     continue;
                 }
                 if !rule.path.exists() {
-                    output::note(format!(
-                        "warning: {key}: {} does not exist yet",
-                        rule.path.display()
-                    ));
+                    output::note(format!("warning: {key}: {path} does not exist yet"));
                 }
                 watched.push(WatchedFiles::new(service, rule).map_err(|error| error.about(&key))?);
             }
@@ -144,11 +141,10 @@ impl<'a> Watcher<'a> {
             let changed = self.watched.iter().filter(|files| is_own(files));
             let changes: Vec<Changes<'_>> = changed.filter_map(WatchedFiles::changes).collect();
             match Box::pin(self.update(service, &changes, interrupts)).await {
-                Ok(()) => self
-                    .watched
-                    .iter_mut()
-                    .filter(|files| is_own(files))
-                    .for_each(WatchedFiles::mark_applied),
+                Ok(()) => {
+                    let applied = self.watched.iter_mut().filter(|files| is_own(files));
+                    applied.for_each(WatchedFiles::mark_applied);
+                }
                 Err(error @ Error::Interrupted(_)) => return Err(error),
                 Err(error) => errors.push(error.about(&format!("service {}", service.name))),
             }
@@ -198,13 +194,8 @@ impl<'a> Watcher<'a> {
                 }
                 for reaction in reactions() {
                     if let Reaction::Exec(hook) = reaction {
-                        exec(
-                            &self.application.connection,
-                            &container.id,
-                            &container.name,
-                            start_of(hook),
-                        )
-                        .await?;
+                        let connection = &self.application.connection;
+                        exec(connection, &container.id, &container.name, start_of(hook)).await?;
                     }
                 }
             }

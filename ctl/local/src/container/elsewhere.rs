@@ -6,7 +6,6 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::node;
 use ctl_client::output;
-use proto::daemon::ListVolumesRequest;
 use types::Node;
 use types::container_spec::{Mount, MountKind};
 use types::volume::{is_old_copy_name, is_restored_name};
@@ -23,7 +22,7 @@ pub(super) async fn check_volumes(connection: &Connection, mounts: &[Mount]) -> 
     if names.is_empty() {
         return Ok(());
     }
-    let existing = connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
+    let existing = crate::volume::list(connection).await?;
     names.retain(|name| existing.iter().all(|volume| volume.name != *name));
     if names.is_empty() {
         return Ok(());

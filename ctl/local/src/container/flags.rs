@@ -185,8 +185,6 @@ impl SpecFlags {
         let mut spec = LocalSpec {
             network_mode,
             networks,
-            ports: vec![],
-            port_ranges: vec![],
             publish_all: network.publish_all,
             exposed_ports: network.expose.concat(),
             links: network.link,
@@ -198,18 +196,15 @@ impl SpecFlags {
             uts_mode: self.uts.unwrap_or_default(),
             userns_mode: self.userns.unwrap_or_default(),
             cgroupns_mode: self.cgroupns.unwrap_or_default(),
-            stdin_once: None,
             system_paths: self.container.system_paths(),
             cpu_period_us: self.limits.cpu_period,
-            shell: vec![],
-            console_size: None,
             runtime: self.runtime.unwrap_or_default(),
             cgroup_parent: std::mem::take(&mut self.cgroup_parent),
             storage_bytes: self.storage_opt.unwrap_or_default(),
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),
             volumes_from: std::mem::take(&mut self.volumes_from),
-            requested: types::local::Requested::new(),
             task: Arc::new(self.into_task(variable)?),
+            ..LocalSpec::default()
         };
         for ports in network.publish {
             spec.publish(ports);
@@ -239,11 +234,9 @@ impl SpecFlags {
         for path in &self.label_file {
             // A line without `=` is a label with an empty value.
             let labels = env::file(path, |_| Some(String::new()))?;
-            let pairs = labels
-                .iter()
-                .filter_map(|label| label.split_once('='))
-                .map(|(name, value)| (name.to_owned(), value.to_owned()));
-            container.labels.extend(pairs);
+            for (name, value) in labels.iter().filter_map(|label| label.split_once('=')) {
+                container.labels.insert(name.to_owned(), value.to_owned());
+            }
         }
         container.labels.extend(self.label);
         self.container.apply(container);

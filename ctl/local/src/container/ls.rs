@@ -8,13 +8,14 @@ use ctl_client::flags::list::{ListFlags, help};
 use ctl_client::flags::node::{NodesFlags, Sizes};
 use ctl_client::output::format::{Column, Row, hidden, labels, row, shown, table_only};
 use ctl_client::output::human;
-use ctl_client::output::task_list::{truncate, without_digest};
+use ctl_client::output::task_list::without_digest;
 use proto::local::{self as wire, ListRequest};
 use selection::container::{Container, Selection, State};
 use types::Timestamp;
 use types::id::short_id;
 
 use super::ports;
+use crate::cells::abbreviate;
 
 /// `Size` must stay the last column, because `--size` shows it by its position.
 const COLUMNS: [Column; 17] = [
@@ -79,7 +80,7 @@ impl Ps {
 pub(crate) struct Ls {
     /// Show all containers, not just running ones
     #[arg(short, long)]
-    all: bool,
+    pub(crate) all: bool,
     /// Show the last created containers, running or not (-1 = all)
     #[arg(
         short = 'n',
@@ -108,10 +109,6 @@ impl Ls {
     pub(crate) fn with_filter(mut self, key: &str, value: &str) -> Self {
         self.list.filters.push(Filter { key: key.to_owned(), value: value.to_owned() });
         self
-    }
-
-    pub(crate) fn shows_all(&self) -> bool {
-        self.all
     }
 
     /// The containers that the flags select.
@@ -167,11 +164,7 @@ impl Ls {
 
     fn container_row(&self, container: &Container, now: Timestamp) -> Row {
         let shorten = |text: &str, len: usize| {
-            if text.chars().count() > len && !self.no_trunc {
-                format!("{}…", truncate(text, len - 1))
-            } else {
-                text.to_owned()
-            }
+            if self.no_trunc { text.to_owned() } else { abbreviate(text, len) }
         };
         let id =
             if self.no_trunc { container.id.clone() } else { short_id(&container.id).to_owned() };

@@ -146,9 +146,7 @@ impl Image {
             }
         }
         let created = result?;
-        for warning in &created.warnings {
-            output::note(format_args!("warning: {warning}"));
-        }
+        output::warnings(&created.warnings);
         Ok(created)
     }
 
@@ -179,7 +177,11 @@ impl Image {
 
     async fn is_too_old(&self) -> Result<bool, Error> {
         let Some(age_max) = self.age_max else { return Ok(false) };
-        match self.images.inspect(InspectImageRequest { key: self.name.clone() }).await {
+        match self
+            .images
+            .inspect(InspectImageRequest { key: self.name.clone(), searches_swarm: false })
+            .await
+        {
             Ok(image) => Ok(Timestamp::now().since(Timestamp(image.tagged_at)) >= age_max),
             Err(status) if status.code() == Code::NotFound => Ok(false),
             Err(status) => Err(status.into()),
@@ -210,7 +212,7 @@ impl Image {
 
     /// The description of the image, if this node has it.
     pub(crate) async fn inspect(&self) -> Result<Option<Value>, Error> {
-        let request = InspectImageRequest { key: self.name.clone() };
+        let request = InspectImageRequest { key: self.name.clone(), searches_swarm: false };
         match self.images.inspect(request).await {
             Ok(response) => parse(&response.json).map(Some),
             Err(status) if status.code() == Code::NotFound => Ok(None),
@@ -240,8 +242,7 @@ impl IdFile {
 
     fn write(mut self, id: &str) -> Result<(), Error> {
         self.is_kept = true;
-        let written = self.file.write_all(id.as_bytes());
-        written.map_err(|source| Error::File { path: self.path.clone(), source })
+        self.file.write_all(id.as_bytes()).map_err(Error::at(&self.path))
     }
 }
 

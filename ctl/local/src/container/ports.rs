@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use itertools::Itertools as _;
 use types::network::PublishedPort;
 
 /// The IPv4 and IPv6 wildcard addresses, shown for a port without a host address.
@@ -18,9 +19,7 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
     // exposed has the published port 0, and no address.
     let mut grouped: BTreeMap<(Option<String>, String), Vec<FirstAndLast>> = BTreeMap::new();
     let mut renumbered = vec![];
-    let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
-    sorted.sort_by_key(|port| (port.target_port, port.published_port));
-    for port in sorted {
+    for port in ports.iter().sorted_by_key(|port| (port.target_port, port.published_port)) {
         let protocol = port.protocol.to_string();
         let target = port.target_port;
         let is_published = port.published_port != 0;

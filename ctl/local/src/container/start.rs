@@ -65,10 +65,8 @@ impl Start {
         };
         let advice_without_terminal = "omit --interactive";
         options.check(advice_without_terminal)?;
-        let restarts = match inspected.host_config.restart() {
-            Ok(Some(policy)) => policy.condition != RestartCondition::No,
-            Ok(None) | Err(_) => false,
-        };
+        let policy = inspected.host_config.restart().ok().flatten();
+        let restarts = policy.is_some_and(|policy| policy.condition != RestartCondition::No);
         let awaited_state = foreground::final_state(inspected.host_config.auto_remove, restarts);
         let hidden_streams = vec![];
         foreground::run(&connection, key, options, hidden_streams, awaited_state).await?.into_exit()

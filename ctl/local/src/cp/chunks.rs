@@ -26,7 +26,7 @@ impl ByteCounter {
 #[derive(Debug)]
 pub(super) struct ChunkSender {
     sender: mpsc::Sender<Vec<u8>>,
-    counter: ByteCounter,
+    pub(super) counter: ByteCounter,
 }
 
 /// The receiving side. Blocking code uses `Read`, and async code only the field `receiver`.
@@ -45,10 +45,6 @@ pub(super) fn channel() -> (ChunkSender, ChunkReceiver) {
 }
 
 impl ChunkSender {
-    pub(super) fn counter(&self) -> ByteCounter {
-        self.counter.clone()
-    }
-
     /// Returns false if the destination has failed, and has therefore dropped the receiver.
     pub(super) async fn send(&self, chunk: Vec<u8>) -> bool {
         self.counter.add(&chunk);

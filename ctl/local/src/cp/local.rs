@@ -46,7 +46,7 @@ impl LocalFile {
         } else {
             Node::at(CWD, path)
         };
-        node.map(Self).map_err(|source| Error::File { path: path.to_owned(), source })
+        node.map(Self).map_err(Error::at(path))
     }
 
     pub(super) fn is_directory(&self) -> bool {

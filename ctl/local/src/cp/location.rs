@@ -1,18 +1,20 @@
 //! Parses the two arguments of `swarmctl cp` with Docker's rules.
 
 use std::ffi::OsStr;
-use std::fmt;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use ctl_client::error::Error;
 
 /// The source or the destination of a copy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(super) enum Location {
     /// An archive on standard input or output.
+    #[display("-")]
     Stream,
+    #[display("{}", _0.display())]
     Local(PathBuf),
+    #[display("{key}:{path}")]
     Container {
         /// Name or ID of the container.
         key: String,
@@ -48,16 +50,6 @@ impl Location {
 
     pub(super) fn is_container(&self) -> bool {
         matches!(self, Self::Container { .. })
-    }
-}
-
-impl fmt::Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Stream => f.write_str("-"),
-            Self::Local(path) => path.display().fmt(f),
-            Self::Container { key, path } => write!(f, "{key}:{path}"),
-        }
     }
 }
 

@@ -12,7 +12,6 @@ use proto::containers::write_files_request::Part;
 use proto::containers::{ReadFilesRequest, WriteFilesOptions, WriteFilesRequest};
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::Notify;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -37,26 +36,10 @@ pub(super) enum Sink {
     Container { client: ContainersClient, path: String, keep_owners: bool },
 }
 
-/// Sends the whole source to `sender`. Fails if the user interrupts the copy before its end.
-pub(super) async fn read(
-    source: Source,
-    sender: ChunkSender,
-    interrupt: &Notify,
-) -> Result<(), Error> {
-    tokio::select! {
-        result = source.read(sender) => result,
-        () = interrupt.notified() => Err(interrupted()),
-    }
-}
-
-pub(super) fn interrupted() -> Error {
-    Error::Interrupted("interrupted: the copy is incomplete".to_owned())
-}
-
 impl Source {
     /// Sends the archive to `sender`. If the sink stops receiving, `send` returns false and a write
     /// fails with a broken pipe. The result is then `Ok`, because the sink reports its own error.
-    async fn read(self, sender: ChunkSender) -> Result<(), Error> {
+    pub(super) async fn read(self, sender: ChunkSender) -> Result<(), Error> {
         match self {
             Self::Stdin => {
                 let mut stdin = tokio::io::stdin();
@@ -100,9 +83,8 @@ impl Sink {
             }
             Self::Local { directory, keep_owners } => {
                 let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-                let root = openat(CWD, &directory, flags, Mode::empty()).map_err(|errno| {
-                    Error::File { path: directory.clone(), source: errno.into() }
-                })?;
+                let root = openat(CWD, &directory, flags, Mode::empty())
+                    .map_err(|errno| Error::at(&directory)(errno.into()))?;
                 // The default `Ids` keep the owners. With `None`, the files belong to this user.
                 let owner_mapping = keep_owners.then(Ids::default);
                 // `Replaced::Kept` refuses to replace a directory with a file, and the reverse.

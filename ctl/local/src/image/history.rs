@@ -12,6 +12,7 @@ use types::id::short_id;
 
 use super::inspect;
 use super::platform::PlatformFlag;
+use crate::cells::image_age;
 
 const COLUMNS: [Column; 6] = [
     shown("CreatedSince", "CREATED"),
@@ -70,13 +71,8 @@ impl History {
         // The newest step comes first, and takes the ID of the image.
         let rows = entries.into_iter().rev().enumerate().map(|(index, entry)| {
             let created = Timestamp(entry.created);
-            let created_since = if !self.human {
-                created.to_string()
-            } else if created.is_set() {
-                human::ago(now, created)
-            } else {
-                "N/A".to_owned()
-            };
+            let created_since =
+                if self.human { image_age(now, created) } else { created.to_string() };
             let created_by = if self.no_trunc {
                 entry.created_by
             } else {

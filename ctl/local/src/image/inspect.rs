@@ -41,6 +41,6 @@ impl Inspect {
 #[boxed::local_future]
 pub async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
     let images = connection.images()?;
-    let response = images.inspect(InspectImageRequest { key }).await?;
+    let response = images.inspect(InspectImageRequest { key, searches_swarm: false }).await?;
     parse(&response.json)
 }

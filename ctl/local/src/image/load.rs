@@ -59,9 +59,7 @@ impl Load {
             |chunk: Option<bytes::Bytes>| LoadRequest { chunk: chunk.unwrap_or_default().into() };
         let call = async |messages| images.load(messages).await.map_err(advise_deployers);
         let loaded = upload.run(message, call).await?;
-        for warning in loaded.warnings {
-            output::note(format!("warning: {warning}"));
-        }
+        output::warnings(&loaded.warnings);
         for image in loaded.images {
             if self.quiet {
                 output::line(image.id)?;
@@ -85,9 +83,7 @@ impl Load {
             Some(chunk) => LoadAsRequest { name: String::new(), chunk: chunk.into() },
         };
         let loaded = upload.run(message, async |messages| images.load_as(messages).await).await?;
-        for warning in loaded.warnings {
-            output::note(format!("warning: {warning}"));
-        }
+        output::warnings(&loaded.warnings);
         let line = if self.quiet { loaded.id } else { format!("Loaded image: {}", loaded.name) };
         Ok(output::line(line)?)
     }

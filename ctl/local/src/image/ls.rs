@@ -12,9 +12,9 @@ use proto::daemon::{ImageSummary, ListImagesRequest};
 use selection::image::Patterns;
 use selection::prune::Selection;
 use types::Timestamp;
-use types::id::short_id;
 
 use super::filter;
+use crate::cells::{image_age, short_digest, split_tag};
 
 const COLUMNS: [Column; 7] = [
     shown("Repository", "REPOSITORY"),
@@ -101,8 +101,9 @@ impl Ls {
                     patterns.iter().all(|set| set.matches(&reference, &image.digests))
                 })
             };
+            let names = image.names.iter().filter(is_selected);
             let mut tagged: Vec<_> =
-                image.names.iter().filter(is_selected).map(|name| split_tag(name)).collect();
+                names.map(|name| split_tag(name).unwrap_or((name.as_str(), NONE))).collect();
             if image.names.is_empty() && patterns.iter().all(Patterns::is_empty) {
                 tagged.push((NONE, NONE));
             }
@@ -116,29 +117,18 @@ impl Ls {
     }
 
     fn row(&self, image: &ImageSummary, (repository, tag): (&str, &str), now: Timestamp) -> Row {
-        let hex_id = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
-        let id = if self.no_trunc { image.id.clone() } else { short_id(hex_id).to_owned() };
+        let id = if self.no_trunc { image.id.as_str() } else { short_digest(&image.id) };
         let created = Timestamp(image.created);
-        let created_since =
-            if created.is_set() { human::ago(now, created) } else { "N/A".to_owned() };
         let cells = [
             repository.into(),
             tag.into(),
             image.digests.first().map_or(NONE, String::as_str).into(),
             id.into(),
-            created_since.into(),
+            image_age(now, created).into(),
             human::size(image.size_bytes).into(),
             created.to_string().into(),
         ];
         row(&COLUMNS, cells)
-    }
-}
-
-/// Splits a name into repository and tag. A colon before the last slash belongs to a port.
-fn split_tag(name: &str) -> (&str, &str) {
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => (repository, tag),
-        Some(_) | None => (name, NONE),
     }
 }
 

@@ -4,7 +4,8 @@
 use clap::Args;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use proto::control::GetNodeRequest;
+use ctl_client::node_spec;
+use itertools::Itertools as _;
 use proto::daemon::GetStatusRequest;
 use types::platform::same_architecture;
 
@@ -31,11 +32,8 @@ impl PlatformFlag {
     ) -> Result<(), Error> {
         let Some(wanted) = self.wanted() else { return Ok(()) };
         let image = Box::pin(inspect::find(connection, key.to_owned())).await?;
-        let parts: Vec<&str> = ["Os", "Architecture", "Variant"]
-            .into_iter()
-            .filter_map(|name| image[name].as_str())
-            .collect();
-        let actual = parts.join("/");
+        let parts = ["Os", "Architecture", "Variant"].map(|name| image[name].as_str());
+        let actual = parts.into_iter().flatten().join("/");
         if is_same_platform(wanted, &actual) {
             return Ok(());
         }
@@ -59,8 +57,7 @@ async fn platform_of(connection: &Connection) -> Result<String, Error> {
         let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
         return Ok(status.platform);
     };
-    let request = GetNodeRequest { key: key.to_owned() };
-    let node = connection.control().get_node(request).await?.into_view()?.node;
+    let node = node_spec::read(connection, key).await?;
     let platform = node.description.map(|description| description.platform.to_string());
     platform.ok_or_else(|| Error::Failed(format!("node {key} has not reported its platform yet")))
 }

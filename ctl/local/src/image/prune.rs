@@ -6,12 +6,12 @@ use ctl_client::error::Error;
 use ctl_client::flags::filter::{Filter, Filters};
 use ctl_client::flags::node::NodeFlag;
 use ctl_client::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
-use ctl_client::output;
 use proto::daemon::{ListImagesRequest, PruneImagesRequest, PruneImagesResponse};
 use selection::prune;
 use types::Timestamp;
 
 use super::filter;
+use super::rm::print_removed;
 
 /// Remove unused images
 #[derive(Args, Debug)]
@@ -58,12 +58,7 @@ impl Prune {
         } else {
             client.prune(request).await?
         };
-        for name in pruned.untagged {
-            output::line(format!("Untagged: {name}"))?;
-        }
-        for id in pruned.deleted {
-            output::line(format!("Deleted: {id}"))?;
-        }
+        print_removed(&pruned.untagged, &pruned.deleted)?;
         print_reclaimed(pruned.reclaimed_bytes)
     }
 }

@@ -1,7 +1,6 @@
 //! `swarmctl image pull`
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal as _;
 
 use clap::Args;
 use ctl_client::connection::connect::Host;
@@ -12,10 +11,10 @@ use ctl_client::output;
 use ctl_client::output::human;
 use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
-use types::id::short_id;
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
+use crate::cells::short_digest;
 
 /// Download images from a registry
 #[derive(Args, Debug)]
@@ -75,9 +74,7 @@ impl Pull {
 
 /// The user's credentials for the registry of an image, as JSON; empty if there are none.
 pub(crate) fn user_credentials(image: &Reference) -> Vec<u8> {
-    let credentials =
-        credentials::credentials(image.domain()).map(|found| credentials::json(&found));
-    credentials.unwrap_or_default()
+    credentials::credentials(image.domain()).as_ref().map(credentials::json).unwrap_or_default()
 }
 
 /// Downloads the image of a new container, with progress on standard error.
@@ -103,7 +100,7 @@ async fn download(
                 progress.update(layer.layer, layer.bytes);
             }
             Some(pull_response::Response::Image(image)) => {
-                progress.finish();
+                progress.draw("Pull complete");
                 pulled = Some(image);
             }
             None => {}
@@ -133,8 +130,7 @@ struct Progress {
 
 impl Progress {
     fn new(is_quiet: bool) -> Self {
-        let stderr = std::io::stderr();
-        let size = terminal_size::terminal_size_of(&stderr).filter(|_| stderr.is_terminal());
+        let size = terminal_size::terminal_size_of(std::io::stderr());
         let width = size.map(|(columns, _)| usize::from(columns.0));
         Self { layers: BTreeMap::new(), is_quiet, width, drawn_line_count: 0 }
     }
@@ -148,10 +144,6 @@ impl Progress {
         }
     }
 
-    fn finish(&mut self) {
-        self.draw("Pull complete");
-    }
-
     /// Overwrites the lines of the last call. Does nothing without a terminal.
     fn draw(&mut self, state: &str) {
         let Some(width) = self.width.filter(|_| !self.is_quiet) else { return };
@@ -162,8 +154,4 @@ impl Progress {
         output::redraw(output::Stream::Stderr, self.drawn_line_count, &lines, width);
         self.drawn_line_count = lines.len();
     }
-}
-
-fn short_digest(digest: &str) -> &str {
-    short_id(digest.strip_prefix("sha256:").unwrap_or(digest))
 }

@@ -95,12 +95,9 @@ impl Push {
                 }
                 Some(push_response::Response::Digest(digest)) => {
                     let tag = image.tag().unwrap_or_default();
-                    let line = if self.quiet {
-                        digest.clone()
-                    } else {
-                        format!("{tag}: digest: {digest}")
-                    };
-                    output::line(line)?;
+                    let prefix =
+                        if self.quiet { String::new() } else { format!("{tag}: digest: ") };
+                    output::line(prefix + &digest)?;
                     if let Some(key) = signing_key {
                         let signing_note =
                             sign(images, key, image, &digest, Some(credentials.to_vec())).await?;

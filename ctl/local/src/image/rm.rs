@@ -42,17 +42,15 @@ impl Rm {
                 continue;
             }
             match client.remove(RemoveImageRequest { key, force: self.force }).await {
-                Ok(response) => {
-                    for name in response.untagged {
-                        output::line(format!("Untagged: {name}"))?;
-                    }
-                    for id in response.deleted {
-                        output::line(format!("Deleted: {id}"))?;
-                    }
-                }
+                Ok(response) => print_removed(&response.untagged, &response.deleted)?,
                 Err(status) => errors.push(status.into()),
             }
         }
         Error::join(errors)
     }
+}
+
+pub(super) fn print_removed(names: &[String], ids: &[String]) -> std::io::Result<()> {
+    names.iter().try_for_each(|name| output::line(format!("Untagged: {name}")))?;
+    ids.iter().try_for_each(|id| output::line(format!("Deleted: {id}")))
 }

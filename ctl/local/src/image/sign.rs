@@ -14,7 +14,7 @@ use types::image::Reference;
 
 use super::pull::parse_reference;
 
-/// Sign an image of this node, without a registry
+/// Sign an image of the swarm, without a registry
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl image sign --key cosign.key shop:1
@@ -23,7 +23,7 @@ Other nodes receive the signature when they run the image for a service. `image 
 signs an image in a registry. The password of the key is read from the terminal or from
 COSIGN_PASSWORD.")]
 pub struct Sign {
-    /// Image on this node
+    /// Image on this node, or else on another one
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     image: String,
     /// File with the private key
@@ -42,11 +42,17 @@ impl Sign {
         // Of the digests of an image, the first is signed, because services are pinned to it.
         let first_digest =
             local_image.and_then(|listed| listed.digests.first()).map(String::as_str);
-        let Some(digest) = image.digest().or(first_digest) else {
-            return Err(Error::Failed(format!("No such image: {image}")));
+        // The node's own image has priority, because any other node can move the tag.
+        let digest = if let Some(digest) = image.digest().or(first_digest) {
+            digest.to_owned()
+        } else {
+            images
+                .inspect(InspectImageRequest { key: name, searches_swarm: true })
+                .await?
+                .swarm_digest
         };
         let push_credentials = None;
-        Ok(output::line(sign(&images, &key, &image, digest, push_credentials).await?)?)
+        Ok(output::line(sign(&images, &key, &image, &digest, push_credentials).await?)?)
     }
 }
 
@@ -61,7 +67,8 @@ pub(super) async fn sign(
 ) -> Result<String, Error> {
     let mut lines = vec![sign_digest(images, key, image, digest, push_credentials).await?];
     // The digest selects the image, because its tag may have moved in the meantime.
-    let request = InspectImageRequest { key: format!("{}@{digest}", image.familiar_name()) };
+    let pinned = format!("{}@{digest}", image.familiar_name());
+    let request = InspectImageRequest { key: pinned, searches_swarm: false };
     let manifests = match images.inspect(request).await {
         // After a push, it is enough that the registry has the image.
         Err(status) if status.code() == tonic::Code::NotFound => Vec::new(),

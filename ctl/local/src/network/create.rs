@@ -122,7 +122,7 @@ impl Create {
         }
         let request = CreateNetworkRequest { spec: Some((&spec).into()) };
         let created = scopes.swarm.create_network(request).await?;
-        created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
+        output::warnings(&created.warnings);
         Ok(output::line(created.network.unwrap_or_default().id)?)
     }
 

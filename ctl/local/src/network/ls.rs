@@ -54,14 +54,13 @@ impl Ls {
         let mut networks = vec![];
         let local_filters = Filters::new(&self.list.filters, filter::NETWORK)?;
         for local in scopes.local_networks().await? {
-            let listed = ListedNetwork {
-                network: local.to_network()?,
-                is_predefined: local.predefined,
-                is_local: true,
-            };
+            let network = local.to_network()?;
+            let is_predefined = local.predefined;
             let is_used = !local.endpoints.is_empty();
-            if listed.matches(&local_filters, is_used) {
-                networks.push(listed);
+            let candidate = Candidate { network: &network, is_predefined, is_local: true, is_used };
+            // Managers filter the swarm networks themselves.
+            if candidate.matches(&local_filters) {
+                networks.push(ListedNetwork { network, is_predefined, is_local: true });
             }
         }
         if scopes.has_manager {
@@ -88,17 +87,6 @@ struct ListedNetwork {
 }
 
 impl ListedNetwork {
-    /// Whether a local network matches the filters. Managers filter the swarm networks themselves.
-    fn matches(&self, filters: &Filters<'_>, is_used: bool) -> bool {
-        let candidate = Candidate {
-            network: &self.network,
-            is_predefined: self.is_predefined,
-            is_local: self.is_local,
-            is_used,
-        };
-        candidate.matches(filters)
-    }
-
     /// Whether both are the same predefined network, which the node and the managers each list.
     fn is_same_predefined(&self, other: &Self) -> bool {
         let is_predefined = self.is_predefined && other.is_predefined;

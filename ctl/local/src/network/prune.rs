@@ -48,21 +48,17 @@ impl Prune {
         if scopes.has_local() {
             self.prune_local(scopes.local()?).await?;
         }
-        self.prune_swarm(&scopes).await
-    }
-
-    async fn prune_local(&self, networks: &LocalNetworksClient) -> Result<(), Error> {
-        let filters = self.flags.texts();
-        let pruned = networks.prune(local::PruneNetworksRequest { filters }).await?;
-        Ok(pruned.names.into_iter().try_for_each(output::line)?)
-    }
-
-    async fn prune_swarm(&self, scopes: &Scopes) -> Result<(), Error> {
         if !scopes.has_manager {
             return Ok(());
         }
         let filters = self.flags.filters.iter().map(Into::into).collect();
         let pruned = scopes.swarm.prune_networks(PruneNetworksRequest { filters }).await?;
+        Ok(pruned.names.into_iter().try_for_each(output::line)?)
+    }
+
+    async fn prune_local(&self, networks: &LocalNetworksClient) -> Result<(), Error> {
+        let filters = self.flags.texts();
+        let pruned = networks.prune(local::PruneNetworksRequest { filters }).await?;
         Ok(pruned.names.into_iter().try_for_each(output::line)?)
     }
 }

@@ -77,25 +77,23 @@ fn table_row(report: &NodeCheck) -> Row {
         (true, false) => "differs",
     };
     let repairs: u64 = result.repairs.values().sum();
-    row(
-        &COLUMNS,
-        [
-            report.hostname.as_str().into(),
-            state.into(),
-            result.differences.len().into(),
-            result.unrepaired.len().into(),
-            report.stale.len().into(),
-            report.records.into(),
-            repairs.into(),
-            report.node.to_string().into(),
-            report.problem.as_str().into(),
-            format!("{:016x}", report.fingerprint).into(),
-            result.passes.into(),
-            result.pass_last_us.into(),
-            result.failed_changes.into(),
-            details_json(report),
-        ],
-    )
+    let cells = [
+        report.hostname.as_str().into(),
+        state.into(),
+        result.differences.len().into(),
+        result.unrepaired.len().into(),
+        report.stale.len().into(),
+        report.records.into(),
+        repairs.into(),
+        report.node.to_string().into(),
+        report.problem.as_str().into(),
+        format!("{:016x}", report.fingerprint).into(),
+        result.passes.into(),
+        result.pass_last_us.into(),
+        result.failed_changes.into(),
+        details_json(report),
+    ];
+    row(&COLUMNS, cells)
 }
 
 fn details_json(report: &NodeCheck) -> Value {

@@ -7,10 +7,11 @@ use ctl_client::flags::filter::Filters;
 use ctl_client::flags::list::{ListFlags, help};
 use ctl_client::flags::node::{NodesFlags, Sizes};
 use ctl_client::output::format::{Column, Row, hidden, row, shown};
-use ctl_client::output::task_list::truncate;
 use docker_wire::plugin::{FILTER_KEYS, Plugin};
 use proto::daemon::ListPluginsRequest;
 use types::id::short_id;
+
+use crate::cells::abbreviate;
 
 const COLUMNS: [Column; 6] = [
     shown("ID", "ID"),
@@ -62,14 +63,7 @@ impl Ls {
     }
 
     fn plugin_row(&self, plugin: Plugin) -> Row {
-        let shorten = |text: String| {
-            if !self.no_trunc && text.chars().count() > TEXT_LEN {
-                // One character is reserved for the ellipsis.
-                truncate(&text, TEXT_LEN - 1) + "…"
-            } else {
-                text
-            }
-        };
+        let shorten = |text: String| if self.no_trunc { text } else { abbreviate(&text, TEXT_LEN) };
         let id = if self.no_trunc { plugin.id.as_str() } else { short_id(&plugin.id) };
         let values = [
             id.into(),

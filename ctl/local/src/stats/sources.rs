@@ -8,7 +8,7 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use proto::containers::containers_client::ContainersClient;
 use proto::containers::{ContainerStatistics, WatchStatisticsRequest};
-use proto::control::{GetTaskRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest};
+use proto::control::{GetTaskRequest, ListNodesRequest};
 use proto::daemon::{GetStatusRequest, get_status_response::State};
 use proto::local::State::{Created, Dead, Exited};
 use proto::local::{self, ListRequest};
@@ -114,8 +114,7 @@ impl Sources {
         if !self.is_manager {
             return Ok(BTreeSet::new());
         }
-        let control = self.connection.control();
-        let views = control.list_services(ListServicesRequest::default()).await?.into_views()?;
+        let views = self.connection.list_services().await?;
         let mut candidates = BTreeSet::new();
         for view in views.iter().filter(|view| view.service.open_trial().is_some()) {
             let tasks = self.tasks(view.service.id.as_str()).await?.into_iter().flatten();
@@ -224,14 +223,11 @@ impl Sources {
 
     /// The tasks of the service `key`, or else the task `key`. `None` if neither exists.
     async fn tasks(&self, key: &str) -> Result<Option<Vec<Task>>, Error> {
-        let control = self.connection.control();
-        let request =
-            ListTasksRequest { services: vec![key.to_owned()], ..ListTasksRequest::default() };
-        match control.list_tasks(request).await {
-            Err(status) if status.code() == Code::NotFound => {}
-            list => return Ok(Some(list?.into_tasks()?)),
+        match self.connection.list_tasks(vec![key.to_owned()]).await {
+            Err(error) if error.is_missing() => {}
+            tasks => return tasks.map(Some),
         }
-        match control.get_task(GetTaskRequest { key: key.to_owned() }).await {
+        match self.connection.control().get_task(GetTaskRequest { key: key.to_owned() }).await {
             Err(status) if status.code() == Code::NotFound => Ok(None),
             found => Ok(Some(vec![found?.into_task()?])),
         }

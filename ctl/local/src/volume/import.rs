@@ -8,10 +8,9 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::flags::node;
-use ctl_client::output;
 use ctl_client::output::progress::Progress;
 use ctl_client::upload::Upload;
-use proto::control::GetNodeRequest;
+use ctl_client::{node_spec, output};
 use proto::daemon::{ImportFromDockerRequest, ImportVolumeRequest, ImportVolumeResponse};
 use types::Node;
 use types::node::{Availability, NodeState};
@@ -100,9 +99,7 @@ impl Import {
 /// All nodes but the one that has received the archive.
 async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
     // The key `self` selects the node that receives the request.
-    let key = connection.node().unwrap_or("self").to_owned();
-    let response = connection.control().get_node(GetNodeRequest { key }).await?;
-    let own_id = response.into_view()?.node.id;
+    let own_id = node_spec::read(connection, connection.node().unwrap_or("self")).await?.id;
     let mut nodes = node::nodes(connection).await?;
     nodes.retain(|node| node.id != own_id);
     Ok(nodes)

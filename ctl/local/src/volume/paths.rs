@@ -2,7 +2,6 @@
 //! Paths have no owners, and nodes do not report them, so the client asks for the containers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
@@ -14,6 +13,8 @@ use types::volume_layout::data_binds;
 use types::{Node, StackSpec, TaskSpec};
 
 /// A running container that mounts a path to which another one is about to write.
+#[derive(derive_more::Display)]
+#[display("{}: {}", self.problem(), self.remedy())]
 pub(crate) struct SecondWriter {
     container: Container,
     path: String,
@@ -39,12 +40,6 @@ impl SecondWriter {
         } else {
             "use another path, or first remove that container, as `swarmctl compose down` does"
         }
-    }
-}
-
-impl fmt::Display for SecondWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.problem(), self.remedy())
     }
 }
 

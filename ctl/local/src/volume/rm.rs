@@ -31,9 +31,7 @@ impl Rm {
             let request = RemoveVolumeRequest { name: name.clone(), force: self.force };
             match volumes.remove(request).await {
                 Ok(removed) => {
-                    for warning in removed.warnings {
-                        output::note(format_args!("warning: {warning}"));
-                    }
+                    output::warnings(&removed.warnings);
                     output::line(&name)?;
                     disposals.extend(removed.disposal.map(|disposal| (name, disposal)));
                 }

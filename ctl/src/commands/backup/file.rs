@@ -88,7 +88,7 @@ pub(super) fn check_replaceable(path: &Path, cluster_id: &str) -> Result<(), Err
 }
 
 fn open(path: &Path) -> Result<File, Error> {
-    File::open(path).map_err(|source| Error::File { path: path.to_owned(), source })
+    File::open(path).map_err(Error::at(path))
 }
 
 pub(super) fn other_cluster(path: &Path, found: &str, own: &str) -> Error {
@@ -135,12 +135,9 @@ pub(super) fn delete_old(
     cluster_id: &str,
     keep: u32,
 ) -> Result<(), Error> {
-    let directory = match series.parent() {
-        Some(parent) if parent != Path::new("") => parent,
-        Some(_) | None => Path::new("."),
-    };
-    let entries = std::fs::read_dir(directory)
-        .map_err(|source| Error::File { path: directory.to_owned(), source })?;
+    let parent = series.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let directory = parent.unwrap_or(Path::new("."));
+    let entries = std::fs::read_dir(directory).map_err(Error::at(directory))?;
     let (stem, extension) = stem_and_extension(series);
     let is_in_series = |name: &str| {
         let time = name

@@ -70,9 +70,7 @@ pub(super) async fn load(
             "failed to restore the images: {error}; restore only the state with --no-images"
         ))
     })?;
-    for warning in loaded.warnings {
-        output::note(format!("warning: {warning}"));
-    }
+    output::warnings(&loaded.warnings);
     Ok(())
 }
 

@@ -25,22 +25,6 @@ pub(super) fn describe(task: &str, SavedPath { path, bytes, refusal }: &SavedPat
     }
 }
 
-/// The report of a node about a path that the backups of a service newly have.
-enum NewPath {
-    Reported(SavedPath),
-    /// No node has measured it in time.
-    Unmeasured,
-}
-
-impl NewPath {
-    fn is_saved(&self) -> bool {
-        match self {
-            Self::Reported(reported) => reported.refusal.is_none(),
-            Self::Unmeasured => true,
-        }
-    }
-}
-
 /// Prints the paths that a command has added to the backups of these services, which now run. `before`
 /// has their earlier specs. The command has succeeded in any case, so a failure only warns.
 pub(crate) async fn print_new(
@@ -81,13 +65,11 @@ async fn try_print_new(
             paths.remove(&known);
         }
         for path in &paths {
-            let new = await_report(connection, name, path, deadline).await?;
-            is_any_saved |= new.is_saved();
-            output::note(match new {
-                NewPath::Reported(reported) => describe(name, &reported),
-                NewPath::Unmeasured => {
-                    format!("The backups of {name} have {path}, whose size is not known yet.")
-                }
+            let report = await_report(connection, name, path, deadline).await?;
+            is_any_saved |= report.as_ref().is_none_or(|reported| reported.refusal.is_none());
+            output::note(match report {
+                Some(reported) => describe(name, &reported),
+                None => format!("The backups of {name} have {path}, whose size is not known yet."),
             });
         }
     }
@@ -99,21 +81,19 @@ async fn try_print_new(
     Ok(())
 }
 
+/// The report of a node about a path. `None` if no node has measured it in time.
 async fn await_report(
     connection: &Connection,
     service: &str,
     path: &str,
     deadline: Instant,
-) -> Result<NewPath, Error> {
+) -> Result<Option<SavedPath>, Error> {
     loop {
         let views: Vec<BackupView> = ls::list(connection).await?.backups;
         let own = views.into_iter().filter(|view| view.service == service);
         let found = own.flat_map(|view| view.record.result.paths).find(|found| found.path == path);
-        if let Some(reported) = found {
-            return Ok(NewPath::Reported(reported));
-        }
-        if Instant::now() >= deadline {
-            return Ok(NewPath::Unmeasured);
+        if found.is_some() || Instant::now() >= deadline {
+            return Ok(found);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -66,7 +66,7 @@ fn read_variables(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     let mut bytes = Zeroizing::new(vec![]);
     std::fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|source| Error::File { path: path.to_owned(), source })?;
+        .map_err(Error::at(path))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         let problem = format!("{} has more than {FILE_BYTES_MAX} bytes", path.display());
         return Err(Error::Usage(problem));
@@ -81,7 +81,7 @@ fn read_text(path: Option<&Path>) -> Result<String, Error> {
     let text = std::fs::File::open(path)
         .and_then(|file| types::text_file::read(file.take(FILE_BYTES_MAX)))
         .map(Zeroizing::new)
-        .map_err(|source| Error::File { path: path.to_owned(), source })?;
+        .map_err(Error::at(path))?;
     if text.trim().is_empty() {
         return Err(Error::Usage(format!("{} is empty", path.display())));
     }

@@ -12,6 +12,7 @@ use ctl_client::flags::parse::key_value;
 use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::format::Format;
+use ctl_client::output::object::find_each;
 use proto::control::{Filter as WireFilter, ServiceSelection};
 use types::secret::{Content, ContentId, ContentSpec};
 use types::{Service, Timestamp, filter};
@@ -141,14 +142,8 @@ pub(crate) struct Inspect {
 impl Inspect {
     async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let mut contents: Vec<Content<Id>> = vec![];
-        let mut errors = vec![];
-        for key in &self.keys {
-            match Id::get(&connection, key).await {
-                Ok(found) => contents.push(found),
-                Err(error) => errors.push(error),
-            }
-        }
+        let (contents, errors) =
+            find_each(self.keys, async |key| Id::get(&connection, &key).await).await;
         show(&contents, self.pretty, self.format.as_ref())?;
         Error::join(errors)
     }

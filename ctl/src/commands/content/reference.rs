@@ -81,13 +81,11 @@ fn default_file_target(name: String) -> FileTarget {
     FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: MODE_DEFAULT }
 }
 
-/// References to add to a service and to remove from it.
+/// References to add to a service.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     add_secrets: Vec<SecretReference>,
     add_configs: Vec<ConfigReference>,
-    rm_secrets: Vec<String>,
-    rm_configs: Vec<String>,
 }
 
 impl Changes {
@@ -119,28 +117,24 @@ impl Changes {
         Ok(changes)
     }
 
-    /// Also removes references, by name or ID.
-    pub(crate) fn without(mut self, secrets: &[String], configs: &[String]) -> Self {
-        self.rm_secrets = secrets.to_vec();
-        self.rm_configs = configs.to_vec();
-        self
-    }
-
-    /// Applies the changes. Removals come first, so that `--secret-rm` and `--secret-add` of the
-    /// same secret replace its reference, and likewise for configs.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
         let container = &mut Arc::make_mut(&mut spec.task).container;
-        let is_listed =
-            |keys: &[String], name: &str, id: &str| keys.iter().any(|key| key == name || key == id);
-        container.secrets.retain(|secret| {
-            !is_listed(&self.rm_secrets, &secret.secret_name, &secret.secret_id.to_string())
-        });
         container.secrets.extend(self.add_secrets.iter().cloned());
-        container.configs.retain(|config| {
-            !is_listed(&self.rm_configs, &config.config_name, &config.config_id.to_string())
-        });
         container.configs.extend(self.add_configs.iter().cloned());
     }
+}
+
+/// Removes references by name or ID.
+pub(crate) fn remove_references(spec: &mut ServiceSpec, secrets: &[String], configs: &[String]) {
+    let container = &mut Arc::make_mut(&mut spec.task).container;
+    let is_listed =
+        |keys: &[String], name: &str, id: &str| keys.iter().any(|key| key == name || key == id);
+    container
+        .secrets
+        .retain(|used| !is_listed(secrets, &used.secret_name, used.secret_id.as_str()));
+    container
+        .configs
+        .retain(|used| !is_listed(configs, &used.config_name, used.config_id.as_str()));
 }
 
 #[cfg(test)]

@@ -225,6 +225,7 @@ async fn plan_first_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
+    types::secret::check_name(name).map_err(Error::Failed)?;
     // `get` also matches an ID prefix, so the name is compared.
     if Id::get(connection, name).await.is_ok_and(|content| content.spec.name == name) {
         return Err(Error::Failed(format!("{} {name} already exists", Id::COMMAND)));

@@ -33,13 +33,15 @@ use types::{ChangePlan, Event, NodeId, ServiceId, Timestamp};
 
 use super::{actions, snapshot, trash};
 use crate::commands::route::logs::{Entry, Reading};
-use crate::commands::{doctor, history, route};
+use crate::commands::{doctor, history, route, stack};
 
 /// Time limit of a pulse, the periodic request for the state version. If it expires, the next pulse
 /// replaces the connection.
 const PULSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Routes start to fail without a change of the state, so a pulse also asks for them this often.
 const FAILING_ROUTES_PERIOD: Duration = Duration::from_secs(5);
+/// The pause before the list of a stack is read again, which needs a connection to each proxy.
+const TIMELINE_PERIOD: Duration = Duration::from_secs(15);
 /// How far back a feed of events begins: one day.
 const EVENT_HISTORY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
 
@@ -135,6 +137,24 @@ impl Client {
         let lines = batches.map_ok(to_lines).map_err(|error| error.to_string());
         Ok(self.until_reconnect(lines.boxed_local()))
     }
+}
+
+/// The list of `swarmctl stack events` from the time `since` on, for at most a day.
+async fn timeline(link: &Connection, name: &str, since: u64) -> Result<Feed<Vec<LogLine>>, Error> {
+    let now = Timestamp::now();
+    let start = Timestamp(since.max(now.0.saturating_sub(EVENT_HISTORY_NANOS)));
+    let (lines, errors) = Box::pin(stack::events::read(link, name, start..=now)).await?;
+    let batch = lines.into_iter().map(|(time, text)| LogLine {
+        timestamp: time.0,
+        line: text.into_bytes(),
+        ..LogLine::default()
+    });
+    let end = futures::stream::once(async move {
+        Error::join(errors).map_err(|error| error.to_string())?;
+        tokio::time::sleep(TIMELINE_PERIOD).await;
+        Ok::<_, String>(vec![])
+    });
+    Ok(futures::stream::iter([Ok(Vec::from_iter(batch))]).chain(end).boxed_local())
 }
 
 fn containers_of(connection: &Connection, node: Option<NodeId>) -> Result<ContainersClient, Error> {
@@ -280,14 +300,20 @@ impl Backend for Client {
     }
 
     fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>> {
-        let since = options.since;
+        let LogOptions { since, follow, .. } = options;
         let with_removed_tasks = matches!(source, LogSource::Services(_));
         let options = Some(LogOptions { with_removed_tasks, ..options });
         self.call(async move |connection| {
             let of_tasks = async |keys| {
                 let request = ServiceLogsRequest { keys, options };
                 let batches = connection.control().service_logs(request).await?;
-                Ok::<_, Error>(self.feed(batches, |batch| batch.lines))
+                // A read with an end must not look complete if a node has not answered.
+                let lines = self.feed(batches, |batch| batch).map(move |batch| match batch {
+                    Ok(batch) if follow || batch.incomplete.is_empty() => Ok(batch.lines),
+                    Ok(batch) => Err(batch.incomplete.join("; ")),
+                    Err(problem) => Err(problem),
+                });
+                Ok::<_, Error>(lines.boxed_local())
             };
             Ok(match source {
                 LogSource::Services(keys) => of_tasks(keys).await?,
@@ -297,6 +323,7 @@ impl Backend for Client {
                     |batch| batch.lines,
                 ),
                 LogSource::Route(host) => self.requests(&connection, host, since).await?,
+                LogSource::Stack(name) => timeline(&connection, &name, since).await?,
             })
         })
     }

@@ -7,7 +7,7 @@ use proto::control::{ListNetworksRequest, WatchServiceRequest};
 use proto::convert;
 use proto::daemon::GetStatusRequest;
 use report::{Job, NodeView, RouteView, ServiceView, Snapshot, Subject, quote};
-use types::route::RouteSettings;
+use types::access::ClientRole;
 use types::update::UpdateState;
 use types::{ConfigId, SecretId, TaskState, Timestamp};
 
@@ -22,10 +22,12 @@ pub(super) async fn read(
 ) -> Result<Snapshot, Error> {
     // The pages show commands to copy, which must select this daemon with `--context` or `-H`.
     let (flag, name) = host.flag();
+    let role = host.role()?;
     let mut snapshot = Snapshot {
         name: name.to_owned(),
         program: format!("swarmctl {flag} {}", quote(name)),
-        is_reader: host.role()? == Some(types::access::ClientRole::Reader),
+        is_reader: matches!(role, Some(ClientRole::Reader | ClientRole::Deployer)),
+        is_confined: role == Some(ClientRole::Deployer),
         ..Snapshot::default()
     };
     let read_status = async {
@@ -52,17 +54,24 @@ pub(super) async fn read(
 
 async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result<(), Error> {
     let control = connection.control();
-    let (stored, network_list, secrets, configs) = tokio::try_join!(
-        StoredObjects::read(connection, Purpose::Display),
-        control.list_networks(ListNetworksRequest::default()).err_into(),
-        SecretId::list(connection, vec![]),
-        ConfigId::list(connection, vec![]),
-    )?;
-    snapshot.secrets = secrets;
-    snapshot.configs = configs;
+    let stored = if snapshot.is_confined {
+        Box::pin(StoredObjects::read(connection, Purpose::DisplayOfStacks)).await?
+    } else {
+        let (stored, network_list, secrets, configs) = tokio::try_join!(
+            StoredObjects::read(connection, Purpose::Display),
+            control.list_networks(ListNetworksRequest::default()).err_into(),
+            SecretId::list(connection, vec![]),
+            ConfigId::list(connection, vec![]),
+        )?;
+        snapshot.secrets = secrets;
+        snapshot.configs = configs;
+        for view in network_list.networks.iter().filter(|view| !view.predefined) {
+            snapshot.networks.push(view.to_network()?);
+        }
+        stored
+    };
     snapshot.findings.extend(stored.objects().findings(Timestamp::now()));
     let StoredObjects {
-        cluster,
         nodes,
         services,
         tasks,
@@ -77,11 +86,7 @@ async fn add_objects(connection: &Connection, snapshot: &mut Snapshot) -> Result
     snapshot.proxies = findings::routes::addresses(&route_list);
     snapshot.tasks = tasks;
     snapshot.volumes = volumes.map(|list| list.volumes);
-    for view in network_list.networks.iter().filter(|view| !view.predefined) {
-        snapshot.networks.push(view.to_network()?);
-    }
-    let routing = cluster.spec.and_then(|spec| RouteSettings::try_from(spec.routes?).ok());
-    snapshot.route_ports = routing.unwrap_or_default().proxy.ports();
+    snapshot.route_ports = route_list.settings.ports();
     snapshot.backups = backups.backups;
     for view in services {
         snapshot.services.push(Box::pin(service_view(connection, view)).await?);

@@ -13,7 +13,6 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{ListNodesRequest, ListServicesRequest, ListTasksRequest};
 use proto::convert::{NodeView, ServiceView};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
@@ -90,10 +89,9 @@ fn remove_program_output(json: &mut Value) {
 }
 
 async fn cluster_json(connection: &Connection) -> Result<Value, Error> {
-    let control = connection.control();
-    let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
-    let services = control.list_services(ListServicesRequest::default()).await?.into_views()?;
-    let tasks = control.list_tasks(ListTasksRequest::default()).await?.into_tasks()?;
+    let nodes = connection.list_nodes().await?;
+    let services = connection.list_services().await?;
+    let tasks = connection.list_tasks(vec![]).await?;
     Ok(json!({
         "Nodes": nodes.iter().map(node_json).collect::<Vec<_>>(),
         "Services": services.iter().map(service_json).collect::<Vec<_>>(),

@@ -1,21 +1,12 @@
 //! The result for a setting or an object of Docker.
 
 /// How swarmd treats a setting or an object, compared with Docker. Ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, derive_more::Display, PartialEq, Eq, PartialOrd, Ord)]
+#[display(rename_all = "lowercase")]
 pub(super) enum Verdict {
     Same,
     Different,
     Refused,
-}
-
-impl Verdict {
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Same => "same",
-            Self::Different => "different",
-            Self::Refused => "refused",
-        }
-    }
 }
 
 /// The result for one checked item. Unlike a finding of `doctor`, it need not be a problem.

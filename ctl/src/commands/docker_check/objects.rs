@@ -6,6 +6,7 @@ use std::io;
 use std::process::Stdio;
 
 use ctl_client::error::Error;
+use itertools::Itertools as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
@@ -87,12 +88,11 @@ fn stack_findings(findings: &[(&Value, Finding)]) -> Vec<Finding> {
     }
     let by_stack = members_by_stack.into_iter().map(|(stack, members)| {
         let worst = members.iter().map(|member| member.verdict).max().unwrap_or(Verdict::Same);
-        let causes: Vec<_> = members
-            .iter()
-            .filter(|member| member.verdict == worst && worst != Verdict::Same)
-            .map(|member| format!("{} {}", member.kind, member.name))
-            .collect();
-        Finding::new("stack", stack, (worst, causes.join(", ")))
+        let worst_members =
+            members.iter().filter(|member| member.verdict == worst && worst != Verdict::Same);
+        let causes =
+            worst_members.map(|member| format!("{} {}", member.kind, member.name)).join(", ");
+        Finding::new("stack", stack, (worst, causes))
     });
     by_stack.collect()
 }

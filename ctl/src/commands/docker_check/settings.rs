@@ -10,9 +10,7 @@ use types::LogDriver;
 use super::finding::{Finding, Verdict};
 
 pub(super) fn check_file(path: &Path) -> Result<Vec<Finding>, Error> {
-    std::fs::File::open(path)
-        .and_then(check)
-        .map_err(|source| Error::File { path: path.to_owned(), source })
+    std::fs::File::open(path).and_then(check).map_err(Error::at(path))
 }
 
 fn check(file: impl std::io::Read) -> std::io::Result<Vec<Finding>> {

@@ -4,10 +4,7 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use findings::Objects;
 use futures::TryFutureExt as _;
-use proto::control::{
-    ClusterView, GetClusterRequest, ListClientsRequest, ListNodesRequest, ListServicesRequest,
-    ListTasksRequest,
-};
+use proto::control::{ClusterView, GetClusterRequest, ListClientsRequest};
 use proto::convert::{NodeView, ServiceView};
 use types::Task;
 use types::access::Client;
@@ -23,6 +20,8 @@ pub(crate) enum Purpose {
     Diagnosis,
     /// A view that is read repeatedly: with all tasks, and without the slow lookups in DNS.
     Display,
+    /// The same for a deployer. It may not list clients and volumes, and each refusal is audited.
+    DisplayOfStacks,
 }
 
 pub(crate) struct StoredObjects {
@@ -41,44 +40,44 @@ impl StoredObjects {
     pub(crate) async fn read(connection: &Connection, purpose: Purpose) -> Result<Self, Error> {
         let control = connection.control();
         let services_and_tasks = async {
-            let listing = async {
-                Ok::<_, Error>(
-                    control.list_services(ListServicesRequest::default()).await?.into_views()?,
-                )
-            };
+            let listing = connection.list_services();
             match purpose {
                 Purpose::Diagnosis => {
                     let services = listing.await?;
                     let tasks = needed_tasks(connection, &services).await?;
                     Ok::<_, Error>((services, tasks))
                 }
-                Purpose::Display => {
-                    let all_tasks = control.list_tasks(ListTasksRequest::default()).err_into();
-                    let (services, tasks) = tokio::try_join!(listing, all_tasks)?;
-                    Ok((services, tasks.into_tasks()?))
+                Purpose::Display | Purpose::DisplayOfStacks => {
+                    tokio::try_join!(listing, connection.list_tasks(vec![]))
                 }
             }
         };
         let route_list = async {
             match purpose {
                 Purpose::Diagnosis => route::list_with_dns(connection).await,
-                Purpose::Display => route::list(connection).await,
+                Purpose::Display | Purpose::DisplayOfStacks => route::list(connection).await,
             }
         };
-        let (cluster, nodes, (services, tasks), routes, clients, backups, volumes) = tokio::try_join!(
+        let clients_and_volumes = async {
+            if matches!(purpose, Purpose::DisplayOfStacks) {
+                return Ok((vec![], None));
+            }
+            let volumes = ctl_local::volume::all_nodes::of_managers(connection);
+            tokio::try_join!(clients(connection), volumes)
+        };
+        let (cluster, nodes, (services, tasks), routes, (clients, volumes), backups) = tokio::try_join!(
             control.get_cluster(GetClusterRequest {}).err_into(),
-            control.list_nodes(ListNodesRequest::default()).err_into(),
+            connection.list_nodes(),
             Box::pin(services_and_tasks),
             route_list,
-            clients(connection),
+            Box::pin(clients_and_volumes),
             backup::ls::list(connection),
-            ctl_local::volume::all_nodes::of_managers(connection),
         )?;
         let failing_routes =
             if routes.routes.is_empty() { vec![] } else { route::failing(connection).await };
         Ok(Self {
             cluster: cluster.cluster.unwrap_or_default(),
-            nodes: nodes.into_views()?,
+            nodes,
             services,
             tasks,
             routes,
@@ -116,12 +115,10 @@ async fn clients(connection: &Connection) -> Result<Vec<Client>, Error> {
 async fn needed_tasks(connection: &Connection, views: &[ServiceView]) -> Result<Vec<Task>, Error> {
     let mut tasks = vec![];
     for view in views.iter().filter(|view| findings::services::needs_tasks(view)) {
-        let services = vec![view.service.id.to_string()];
-        let request = ListTasksRequest { services, ..ListTasksRequest::default() };
-        match connection.control().list_tasks(request).await {
+        match connection.list_tasks(vec![view.service.id.to_string()]).await {
             // The service was removed in the meantime.
-            Err(status) if status.code() == tonic::Code::NotFound => {}
-            list => tasks.extend(list?.into_tasks()?),
+            Err(error) if error.is_missing() => {}
+            list => tasks.extend(list?),
         }
     }
     Ok(tasks)

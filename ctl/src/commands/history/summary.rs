@@ -1,18 +1,19 @@
 //! The column `Summary` of a history in pipes and with `--format`. Programs read it, so its text
 //! must not change. Terminals show the more detailed [`report::changes::summary`].
 
+use itertools::Itertools as _;
 use report::changes::{IMAGE_FIELD, abbreviated};
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::deployment::DeploymentView;
 use types::id::SHORT_ID_LEN;
 
 pub(super) fn summary(view: &DeploymentView, is_service: bool) -> String {
+    if let Some(text) = report::changes::origin(view) {
+        return text;
+    }
     let objects = &view.changes.objects;
-    match (view.restores, objects.first()) {
-        _ if view.is_automatic => "automatic rollback".to_owned(),
-        (Some(number), _) if view.returns_data => format!("rollback to {number} with data"),
-        (Some(number), _) => format!("rollback to {number}"),
-        (None, Some(service)) if is_service => {
+    match objects.first() {
+        Some(service) if is_service => {
             // If the previous spec is unknown, all fields look new, so only the image is named.
             let are_changes =
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
@@ -20,11 +21,10 @@ pub(super) fn summary(view: &DeploymentView, is_service: bool) -> String {
                 service.fields.iter().filter(|change| are_changes || change.field == IMAGE_FIELD);
             abbreviated(fields.map(field_name).collect())
         }
-        (None, _) => {
+        _ => {
             // Services come first, because the list is truncated and they matter most.
-            let mut objects: Vec<&ObjectPlan> = objects.iter().collect();
-            objects.sort_by_key(|object| object.kind != "service");
-            abbreviated(objects.into_iter().map(object_name).collect())
+            let sorted = objects.iter().sorted_by_key(|object| object.kind != "service");
+            abbreviated(sorted.map(object_name).collect())
         }
     }
 }

@@ -138,6 +138,7 @@ mod tests {
             job: Some(job),
             crashes: 0,
             needs_managers: None,
+            awaits_masking: false,
         }
     }
 

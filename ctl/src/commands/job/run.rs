@@ -4,7 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{GetServiceRequest, ListServicesRequest, RunJobRequest};
+use proto::control::{GetServiceRequest, RunJobRequest};
 use types::Service;
 use types::secret::SecretReference;
 
@@ -31,8 +31,8 @@ impl Run {
         let lookup = GetServiceRequest { key: self.job.clone() };
         let before = connection.control().get_service(lookup).await?.into_view()?;
         if before.service.is_migration() {
-            let list = connection.control().list_services(ListServicesRequest::default()).await?;
-            let services = Vec::from_iter(list.into_views()?.into_iter().map(|view| view.service));
+            let views = connection.list_services().await?;
+            let services = Vec::from_iter(views.into_iter().map(|view| view.service));
             output::warnings(&lockouts(&before.service, &services));
         }
         let request = RunJobRequest { key: self.job.clone() };

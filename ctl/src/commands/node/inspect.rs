@@ -7,6 +7,7 @@ use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{Format, json, print_objects};
 use ctl_client::output::human;
+use ctl_client::output::object::find_each;
 use ctl_client::output::task_list::capital;
 use docker_wire::swarm::TlsInfo;
 use proto::control::{ClusterView, GetClusterRequest, GetNodeRequest};
@@ -37,14 +38,8 @@ impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let cluster = cluster_or_default(&connection).await;
-        let mut views = vec![];
-        let mut errors = vec![];
-        for key in self.nodes {
-            match get_view(&connection, key).await {
-                Ok(view) => views.push(view),
-                Err(error) => errors.push(error),
-            }
-        }
+        let (views, errors) =
+            find_each(self.nodes, async |key| get_view(&connection, key).await).await;
         if self.pretty {
             let texts: Vec<_> = views.iter().map(pretty).collect();
             output::write(&texts.join("\n"))?;

@@ -19,6 +19,9 @@ pub(super) struct Counters(TrialCounters);
 impl Counters {
     /// Reads the counters of all proxies. Returns whether any service is counted.
     pub(super) async fn read(&mut self, backend: &dyn Backend, swarm: &Snapshot) -> bool {
+        if swarm.is_confined {
+            return false;
+        }
         self.0.follow(swarm, Timestamp::now());
         if self.0.is_empty() {
             return false;

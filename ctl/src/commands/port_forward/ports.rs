@@ -1,12 +1,13 @@
 //! `[LOCAL:]REMOTE[/udp]`: a local port and the port of the container to which it leads.
 
-use std::fmt;
 use std::str::FromStr;
 
 /// The local port with which the kernel chooses a free one.
 const ANY_PORT: u16 = 0;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Shows only the port of the container, such as `53/udp`.
+#[derive(Clone, Copy, Debug, derive_more::Display, PartialEq, Eq)]
+#[display("{remote}{}", if *is_udp { "/udp" } else { "" })]
 pub(super) struct Ports {
     /// [`ANY_PORT`] if the user has left it empty.
     pub(super) local: u16,
@@ -38,14 +39,6 @@ impl FromStr for Ports {
             return Err("the port of the container must not be 0".to_owned());
         }
         Ok(Self { local, remote, is_udp })
-    }
-}
-
-/// Shows only the port of the container, such as `53/udp`.
-impl fmt::Display for Ports {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let suffix = if self.is_udp { "/udp" } else { "" };
-        write!(f, "{}{suffix}", self.remote)
     }
 }
 

@@ -20,7 +20,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[command(after_help = "Examples:
   swarmctl route logs -f shop.example.com
   swarmctl route logs --tail 20
-  swarmctl route logs --failed --slow shop.example.com
+  swarmctl route logs --failed --slow --since 12h --until 6h shop.example.com
 
 A line has the time in UTC, the node, the visitor, the method, the path, the status, the time until
 the response began, and the service. The status 499 means that the visitor did not wait for it.
@@ -31,7 +31,7 @@ pub(crate) struct Logs {
     #[arg(value_name = "HOST")]
     name: Option<String>,
     /// Follow new requests
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "until")]
     follow: bool,
     /// Number of earlier requests to show [default: all]
     #[arg(short = 'n', long, value_name = "NUMBER")]
@@ -42,6 +42,31 @@ pub(crate) struct Logs {
     /// Show only requests that took a second or more; with --failed, show both kinds
     #[arg(long)]
     slow: bool,
+    #[command(flatten)]
+    period: Period,
+}
+
+/// The time that a list covers.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Period {
+    /// Begin at a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<Timestamp>,
+    /// End at a timestamp or relative time
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<Timestamp>,
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, String> {
+    types::timestamp::point(text, Timestamp::now())
+}
+
+impl Period {
+    pub(crate) fn range(self) -> Result<std::ops::RangeInclusive<Timestamp>, Error> {
+        let range = self.since.unwrap_or_default()..=self.until.unwrap_or(Timestamp(u64::MAX));
+        let problem = || Error::Usage("--since must be earlier than --until".to_owned());
+        if range.is_empty() { Err(problem()) } else { Ok(range) }
+    }
 }
 
 /// A request, and the hostname of the node that has answered it.
@@ -67,6 +92,7 @@ pub(crate) struct Reading {
 
 impl Logs {
     pub(super) async fn run(self, connection: &Connection) -> Result<(), Error> {
+        let period = self.period.range()?;
         let host = match &self.name {
             Some(name) if name.contains('/') => {
                 return Err(Error::Usage(format!(
@@ -76,10 +102,12 @@ impl Logs {
             Some(name) => host_and_path(name).map_err(Error::Usage)?.0,
             None => String::new(),
         };
+        let selects =
+            |request: &LoggedRequest| self.selects(request) && period.contains(&request.time);
         let print = |entries: &[Entry]| {
             let mut page = String::new();
             let now = Timestamp::now();
-            for entry in entries.iter().filter(|entry| self.selects(&entry.request)) {
+            for entry in entries.iter().filter(|entry| selects(&entry.request)) {
                 let time = show_time(entry.request.time, now);
                 output::push_line(&mut page, format!("{time} {}", entry.describe(&host)));
             }
@@ -87,12 +115,12 @@ impl Logs {
         };
         let Reading { mut earlier, mut later, errors } =
             read(connection, &host, self.follow).await?;
-        earlier.retain(|entry| self.selects(&entry.request));
+        earlier.retain(|entry| selects(&entry.request));
         print(&earlier[earlier.len().saturating_sub(self.tail.unwrap_or(usize::MAX))..])?;
         if !self.follow {
             return Error::join(errors);
         }
-        errors.iter().for_each(|error| output::note(format_args!("warning: {error}")));
+        output::warnings(&errors);
         while let Some(batch) = later.next().await {
             match batch {
                 Ok(Batch { entries, missed }) => {
@@ -118,7 +146,7 @@ impl Logs {
 }
 
 /// The time of day, after the date if it would be ambiguous.
-fn show_time(time: Timestamp, now: Timestamp) -> String {
+pub(crate) fn show_time(time: Timestamp, now: Timestamp) -> String {
     let start = if now.since(time) < Duration::from_hours(24) { "2026-01-01T".len() } else { 0 };
     time.to_string().chars().take("2026-01-01T12:00:00".len()).skip(start).collect()
 }

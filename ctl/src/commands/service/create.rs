@@ -141,7 +141,7 @@ impl Create {
             return plan_flags.print(&planned.into_plan()?);
         }
         let created = control.create_service(request).await?;
-        created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
+        output::warnings(&created.warnings);
         let service = created.into_service()?;
         local_ports::warn_if_occupied(&connection, &service).await;
         route::print_states(&connection, std::slice::from_ref(&service.spec)).await;

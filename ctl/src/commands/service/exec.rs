@@ -11,8 +11,9 @@ use ctl_local::exec::ExecOptions;
 use futures::StreamExt as _;
 use proto::containers::exec_request::Request;
 use proto::containers::exec_response::Response;
-use proto::control::{GetServiceRequest, ListTasksRequest};
 use types::{Task, task_key};
+
+use crate::commands::service::update_spec;
 
 /// Maximum number of tasks in which the command runs at the same time.
 const CONCURRENT_TASKS_MAX: usize = 32;
@@ -102,12 +103,8 @@ fn with_task_name(error: Error, name: &str) -> Error {
 
 /// The running tasks of a service, at least one. The candidates of a canary come last.
 async fn running_tasks(connection: &Connection, service: &str) -> Result<Vec<Task>, Error> {
-    let control = connection.control();
-    let key = service.to_owned();
-    let found = control.get_service(GetServiceRequest { key }).await?.into_view()?.service;
-    let request =
-        ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
-    let mut tasks = control.list_tasks(request).await?.into_tasks()?;
+    let found = update_spec::read(connection, service).await?;
+    let mut tasks = connection.list_tasks(vec![service.to_owned()]).await?;
     tasks.retain(|task| task.is_runnable() && task_key::has_container(task));
     tasks.sort_by_key(|task| (report::tasks::is_candidate(&found, task), task.slot, task.node_id));
     if tasks.is_empty() {

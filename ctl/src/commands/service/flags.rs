@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use ctl_client::error::Error;
 use ctl_client::flags::container::ContainerFlags;
 use ctl_client::flags::container::health::HealthFlags;
@@ -16,9 +16,29 @@ use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{LogDriver, ServiceSpec, TaskSpec};
 
+use super::choices::Choices;
 use super::resources::ResourceFlags;
 use super::schedule::ScheduleFlags;
 use super::settings::SettingFlags;
+
+const ENDPOINT_MODES: Choices<EndpointMode> =
+    Choices(&[("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::Dnsrr)]);
+const AFFINITIES: Choices<Affinity> =
+    Choices(&[("none", Affinity::None), ("source-ip", Affinity::SourceIp)]);
+const CONDITIONS: Choices<RestartCondition> = Choices(&[
+    ("none", RestartCondition::None),
+    ("on-failure", RestartCondition::OnFailure),
+    ("any", RestartCondition::Any),
+]);
+const UPDATE_ACTIONS: Choices<FailureAction> = Choices(&[
+    ("pause", FailureAction::Pause),
+    ("continue", FailureAction::Continue),
+    ("rollback", FailureAction::Rollback),
+]);
+const ROLLBACK_ACTIONS: Choices<FailureAction> =
+    Choices(&[("pause", FailureAction::Pause), ("continue", FailureAction::Continue)]);
+const ORDERS: Choices<UpdateOrder> =
+    Choices(&[("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)]);
 
 /// Flags that replace a setting as a whole. A flag that is not given does not change the spec.
 #[derive(Args, Clone, Debug, Default)]
@@ -53,11 +73,11 @@ pub(crate) struct SpecFlags {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     stop_delay: Option<Duration>,
     /// Endpoint mode [default: vip]
-    #[arg(long, value_name = "MODE", value_enum)]
-    endpoint_mode: Option<EndpointModeFlag>,
+    #[arg(long, value_name = "MODE", value_parser = ENDPOINT_MODES)]
+    endpoint_mode: Option<EndpointMode>,
     /// Session affinity [default: none]
-    #[arg(long, value_enum)]
-    affinity: Option<AffinityFlag>,
+    #[arg(long, value_parser = AFFINITIES)]
+    affinity: Option<Affinity>,
     /// No effect; accepted for compatibility with Docker
     #[arg(long = "isolation", hide = true, value_parser = ["default"])]
     _isolation: Option<String>,
@@ -83,8 +103,8 @@ pub(crate) struct SpecFlags {
 #[command(next_help_heading = "Restart")]
 struct RestartFlags {
     /// Restart when condition is met [default: any]
-    #[arg(long, value_name = "CONDITION", value_enum)]
-    restart_condition: Option<ConditionFlag>,
+    #[arg(long, value_name = "CONDITION", value_parser = CONDITIONS)]
+    restart_condition: Option<RestartCondition>,
     /// Delay between restart attempts [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     restart_delay: Option<Duration>,
@@ -109,14 +129,14 @@ struct UpdateFlags {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     update_monitor: Option<Duration>,
     /// Action on update failure [default: pause]
-    #[arg(long, value_name = "ACTION", value_enum)]
-    update_failure_action: Option<UpdateActionFlag>,
+    #[arg(long, value_name = "ACTION", value_parser = UPDATE_ACTIONS)]
+    update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update
     #[arg(long, value_name = "RATIO", allow_hyphen_values = true)]
     update_max_failure_ratio: Option<f32>,
     /// Update order [default: stop-first]
-    #[arg(long, value_name = "ORDER", value_enum)]
-    update_order: Option<OrderFlag>,
+    #[arg(long, value_name = "ORDER", value_parser = ORDERS)]
+    update_order: Option<UpdateOrder>,
 }
 
 #[derive(Args, Clone, Debug, Default)]
@@ -132,57 +152,14 @@ struct RollbackFlags {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     rollback_monitor: Option<Duration>,
     /// Action on rollback failure [default: pause]
-    #[arg(long, value_name = "ACTION", value_enum)]
-    rollback_failure_action: Option<RollbackActionFlag>,
+    #[arg(long, value_name = "ACTION", value_parser = ROLLBACK_ACTIONS)]
+    rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during a rollback
     #[arg(long, value_name = "RATIO", allow_hyphen_values = true)]
     rollback_max_failure_ratio: Option<f32>,
     /// Rollback order [default: stop-first]
-    #[arg(long, value_name = "ORDER", value_enum)]
-    rollback_order: Option<OrderFlag>,
-}
-
-// The variants of these enums have `//` comments, because clap shows doc comments in the help.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum EndpointModeFlag {
-    // Virtual IP with load balancing
-    Vip,
-    // DNS records for the addresses of all tasks
-    Dnsrr,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum AffinityFlag {
-    // Connections use any task
-    None,
-    // Connections from the same source address use the same task
-    SourceIp,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum ConditionFlag {
-    None,
-    OnFailure,
-    Any,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum UpdateActionFlag {
-    Pause,
-    Continue,
-    Rollback,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum RollbackActionFlag {
-    Pause,
-    Continue,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum OrderFlag {
-    StopFirst,
-    StartFirst,
+    #[arg(long, value_name = "ORDER", value_parser = ORDERS)]
+    rollback_order: Option<UpdateOrder>,
 }
 
 /// Applies `--replicas` and `--max-concurrent`, and rejects them if the mode does not have them.
@@ -218,16 +195,8 @@ impl SpecFlags {
         apply_counts(&mut spec.mode, self.replicas, self.max_concurrent)?;
         self.schedule.apply(spec)?;
         self.settings.apply(spec);
-        let mode = self.endpoint_mode.map(|mode| match mode {
-            EndpointModeFlag::Vip => EndpointMode::Vip,
-            EndpointModeFlag::Dnsrr => EndpointMode::Dnsrr,
-        });
-        set(&mut spec.endpoint.mode, mode);
-        let affinity = self.affinity.map(|affinity| match affinity {
-            AffinityFlag::None => Affinity::None,
-            AffinityFlag::SourceIp => Affinity::SourceIp,
-        });
-        set(&mut spec.endpoint.affinity, affinity);
+        set(&mut spec.endpoint.mode, self.endpoint_mode);
+        set(&mut spec.endpoint.affinity, self.affinity);
         self.update.apply(&mut spec.update_config);
         self.rollback.apply(&mut spec.rollback_config);
         let task = Arc::make_mut(&mut spec.task);
@@ -261,12 +230,7 @@ pub(crate) fn split_command(flag: &str, text: &str) -> Result<Vec<String>, Error
 impl RestartFlags {
     fn apply(self, task: &mut TaskSpec) {
         let policy = &mut task.restart_policy;
-        let condition = self.restart_condition.map(|condition| match condition {
-            ConditionFlag::None => RestartCondition::None,
-            ConditionFlag::OnFailure => RestartCondition::OnFailure,
-            ConditionFlag::Any => RestartCondition::Any,
-        });
-        set(&mut policy.condition, condition);
+        set(&mut policy.condition, self.restart_condition);
         set(&mut policy.delay, self.restart_delay);
         set(&mut policy.max_attempts, self.restart_max_attempts);
         set(&mut policy.window, self.restart_window);
@@ -278,14 +242,9 @@ impl UpdateFlags {
         set(&mut config.parallelism, self.update_parallelism);
         set(&mut config.delay, self.update_delay);
         set(&mut config.monitor, self.update_monitor);
-        let action = self.update_failure_action.map(|action| match action {
-            UpdateActionFlag::Pause => FailureAction::Pause,
-            UpdateActionFlag::Continue => FailureAction::Continue,
-            UpdateActionFlag::Rollback => FailureAction::Rollback,
-        });
-        set(&mut config.failure_action, action);
+        set(&mut config.failure_action, self.update_failure_action);
         set(&mut config.max_failure_ratio, self.update_max_failure_ratio);
-        set(&mut config.order, self.update_order.map(to_update_order));
+        set(&mut config.order, self.update_order);
     }
 }
 
@@ -294,19 +253,8 @@ impl RollbackFlags {
         set(&mut config.parallelism, self.rollback_parallelism);
         set(&mut config.delay, self.rollback_delay);
         set(&mut config.monitor, self.rollback_monitor);
-        let action = self.rollback_failure_action.map(|action| match action {
-            RollbackActionFlag::Pause => FailureAction::Pause,
-            RollbackActionFlag::Continue => FailureAction::Continue,
-        });
-        set(&mut config.failure_action, action);
+        set(&mut config.failure_action, self.rollback_failure_action);
         set(&mut config.max_failure_ratio, self.rollback_max_failure_ratio);
-        set(&mut config.order, self.rollback_order.map(to_update_order));
-    }
-}
-
-fn to_update_order(flag: OrderFlag) -> UpdateOrder {
-    match flag {
-        OrderFlag::StopFirst => UpdateOrder::StopFirst,
-        OrderFlag::StartFirst => UpdateOrder::StartFirst,
+        set(&mut config.order, self.rollback_order);
     }
 }

@@ -5,6 +5,7 @@ use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_client::output::format::{self, Format, print_objects};
+use ctl_client::output::object::find_each;
 use proto::control::ListNetworksRequest;
 use serde_json::{Map, Value, json};
 use types::{Service, Timestamp};
@@ -35,14 +36,8 @@ impl Inspect {
         let connection = host.connect().await?;
         let networks =
             if self.pretty { network_names(&connection).await? } else { NetworkNames::new() };
-        let mut services = vec![];
-        let mut errors = vec![];
-        for key in self.services {
-            match update_spec::read(&connection, &key).await {
-                Ok(service) => services.push(service),
-                Err(error) => errors.push(error),
-            }
-        }
+        let read = async |key: String| update_spec::read(&connection, &key).await;
+        let (services, errors) = find_each(self.services, read).await;
         if self.pretty {
             let now = Timestamp::now();
             let pages = services.iter().map(|service| pretty(service, &networks, now));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::{ListTasksRequest, ServiceLogsRequest};
+use proto::control::ServiceLogsRequest;
 use proto::logs::LogOptions;
 use types::task::TaskCause;
 use types::update::UpdateCause;
@@ -72,9 +72,7 @@ async fn tasks_for_message(connection: &Connection, service: &Service) -> Vec<Ta
 }
 
 async fn tasks_of(connection: &Connection, service: &Service) -> Result<Vec<Task>, Error> {
-    let request =
-        ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
-    Ok(connection.control().list_tasks(request).await?.into_tasks()?)
+    connection.list_tasks(vec![service.id.to_string()]).await
 }
 
 async fn try_print(

@@ -9,7 +9,8 @@ use ctl_client::flags::parse::port;
 use ctl_client::output::format::{Column, Row, is_default_table, is_for_people, row, shown};
 use ctl_client::output::natural;
 use ctl_client::output::task_list::without_digest;
-use proto::control::{ListServicesRequest, ListTasksRequest};
+use itertools::Itertools as _;
+use proto::control::ListServicesRequest;
 use proto::convert::ServiceView;
 use types::id::short_id;
 use types::network::PublishMode;
@@ -60,9 +61,7 @@ pub(crate) async fn print(
             if service.is_turned_off {
                 row["Replicas"] = report::services::STOPPED.into();
             } else if service.open_trial().is_some() {
-                let services = vec![service.id.to_string()];
-                let request = ListTasksRequest { services, ..ListTasksRequest::default() };
-                let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
+                let tasks = connection.list_tasks(vec![service.id.to_string()]).await?;
                 let stable = [view.running_tasks, view.desired_tasks];
                 row["Replicas"] = report::services::trial_counts(service, stable, &tasks).into();
             } else {
@@ -112,12 +111,7 @@ fn ports(service: &Service) -> String {
     } else {
         &service.spec.endpoint.ports
     };
-    ports
-        .iter()
-        .filter(|port| port.mode == PublishMode::Ingress)
-        .map(port::shown)
-        .collect::<Vec<_>>()
-        .join(", ")
+    ports.iter().filter(|port| port.mode == PublishMode::Ingress).map(port::shown).join(", ")
 }
 
 /// The numbers of running and desired tasks, and of those that have done their work.
@@ -165,6 +159,7 @@ mod tests {
             job: None,
             crashes: 0,
             needs_managers: None,
+            awaits_masking: false,
         }
     }
 

@@ -1,15 +1,18 @@
 //! Human-friendly format of a service for `service inspect --pretty`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use ctl_client::output;
+use ctl_client::output::format::json;
 use ctl_client::output::human::{self, go_duration};
+use itertools::Itertools as _;
+use serde::Serialize;
 use types::container_spec::{Mount, Privileges, SeccompMode, SelinuxContext};
-use types::network::{Affinity, EndpointMode, PublishMode};
+use types::network::Affinity;
 use types::resources::{GenericResources, Resources};
-use types::schedule::Overlap;
 use types::service::ServiceMode;
-use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
+use types::update::{UpdateConfig, UpdateStatus};
 use types::{ContainerSpec, Schedule, Service, TaskSpec, Timestamp};
 
 const NANOS_PER_CPU: u64 = 1_000_000_000;
@@ -65,7 +68,7 @@ struct Page {
 }
 
 impl Page {
-    fn line(&mut self, line: impl std::fmt::Display) {
+    fn line(&mut self, line: impl Display) {
         output::push_line(&mut self.text, line);
     }
 
@@ -87,19 +90,14 @@ impl Page {
 
     fn schedule(&mut self, schedule: &Schedule) {
         let zone = if schedule.timezone.is_empty() { "UTC" } else { schedule.timezone.as_str() };
-        let overlap = match schedule.overlap {
-            Overlap::Forbid => "forbid",
-            Overlap::Allow => "allow",
-            Overlap::Replace => "replace",
-        };
         self.line(format_args!("Schedule:\t{} ({zone})", schedule.expression));
-        self.line(format_args!(" Overlap:\t{overlap}"));
+        self.line(format_args!(" Overlap:\t{}", json_name(schedule.overlap)));
         self.line(format_args!(" Window:\t{}", go_duration(schedule.window)));
     }
 
     fn update_status(&mut self, status: &UpdateStatus, now: Timestamp) {
         self.line("UpdateStatus:");
-        self.line(format_args!(" State:\t\t{}", update_state_name(status.state)));
+        self.line(format_args!(" State:\t\t{}", json_name(status.state)));
         if status.started_at.is_set() {
             self.line(format_args!(" Started:\t{}", human::ago(now, status.started_at)));
         }
@@ -122,11 +120,11 @@ impl Page {
             let targets =
                 [(settings.nano_cpus, "CPUs"), (settings.nano_rps, "requests per second")];
             // Both targets are in billionths, which `decimal` formats. A target of 0 is not set.
-            let target_texts = targets
+            let goal = targets
                 .iter()
                 .filter(|(nanos, _)| *nanos > 0)
-                .map(|(nanos, unit)| format!("{} {unit}", types::cpus::decimal(*nanos)));
-            let goal = target_texts.collect::<Vec<_>>().join(" and ");
+                .map(|(nanos, unit)| format!("{} {unit}", types::cpus::decimal(*nanos)))
+                .join(" and ");
             let range = format!("{} to {}", settings.min, settings.max);
             self.line(format_args!("Autoscale:\t{range}, {goal} per task"));
             self.line(format_args!(" Cooldown:\t{}", go_duration(settings.cooldown)));
@@ -148,10 +146,7 @@ impl Page {
     }
 
     fn endpoint(&mut self, service: &Service, network_name: impl Fn(String) -> String) {
-        self.line(match service.spec.endpoint.mode {
-            EndpointMode::Vip => "Endpoint Mode:\tvip",
-            EndpointMode::Dnsrr => "Endpoint Mode:\tdnsrr",
-        });
+        self.line(format_args!("Endpoint Mode:\t{}", json_name(service.spec.endpoint.mode)));
         if service.spec.endpoint.affinity == Affinity::SourceIp {
             self.line("Affinity:\tsource-ip");
         }
@@ -173,11 +168,7 @@ impl Page {
             self.line(format_args!(" PublishedPort = {}", port.published_port));
             self.line(format_args!("  Protocol = {}", port.protocol));
             self.line(format_args!("  TargetPort = {}", port.target_port));
-            let mode = match port.mode {
-                PublishMode::Ingress => "ingress",
-                PublishMode::Host => "host",
-            };
-            self.line(format_args!("  PublishMode = {mode}"));
+            self.line(format_args!("  PublishMode = {}", json_name(port.mode)));
         }
     }
 
@@ -197,24 +188,15 @@ impl Page {
     }
 
     fn update_config(&mut self, title: &str, config: &UpdateConfig) {
-        let action = match config.failure_action {
-            FailureAction::Pause => "pause",
-            FailureAction::Continue => "continue",
-            FailureAction::Rollback => "rollback",
-        };
-        let order = match config.order {
-            UpdateOrder::StopFirst => "stop-first",
-            UpdateOrder::StartFirst => "start-first",
-        };
         self.line(format_args!("{title}:"));
         self.line(format_args!(" Parallelism:\t{}", config.parallelism));
         if !config.delay.is_zero() {
             self.line(format_args!(" Delay:\t\t{}", go_duration(config.delay)));
         }
-        self.line(format_args!(" On failure:\t{action}"));
+        self.line(format_args!(" On failure:\t{}", json_name(config.failure_action)));
         self.line(format_args!(" Monitoring Period: {}", go_duration(config.monitor)));
         self.line(format_args!(" Max failure ratio: {}", config.max_failure_ratio));
-        self.line(format_args!(" Update order:      {order}"));
+        self.line(format_args!(" Update order:      {}", json_name(config.order)));
     }
 
     fn privileges(&mut self, privileges: &Privileges) {
@@ -341,20 +323,13 @@ fn exact_cpus(nano_cpus: u64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    texts.join(" ")
+fn joined(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().join(" ")
 }
 
-fn update_state_name(state: UpdateState) -> &'static str {
-    match state {
-        UpdateState::Updating => "updating",
-        UpdateState::Paused => "paused",
-        UpdateState::Completed => "completed",
-        UpdateState::RollbackStarted => "rollback_started",
-        UpdateState::RollbackPaused => "rollback_paused",
-        UpdateState::RollbackCompleted => "rollback_completed",
-    }
+/// The name of a variant without fields, as `service inspect` shows it in JSON.
+fn json_name(variant: impl Serialize) -> String {
+    json(variant).as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -362,6 +337,7 @@ mod tests {
     use std::sync::Arc;
 
     use types::network::{NetworkAttachmentSpec, NetworkTarget};
+    use types::update::UpdateState;
     use types::{LogDriver, NetworkId, ServiceId, ServiceSpec};
 
     use super::*;

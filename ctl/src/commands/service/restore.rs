@@ -15,7 +15,7 @@ use ctl_client::error::Error;
 use ctl_client::output::progress::Progress;
 use ctl_client::output::{self, human};
 use ctl_local::volume::mv;
-use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
+use proto::control::RestoreServiceRequest;
 use proto::convert::MoveView;
 use proto::daemon::FindPathsRequest;
 use tokio::time::Instant;
@@ -26,6 +26,7 @@ use types::volume_move::{MovePhase, VolumeMove};
 use types::{TaskState, Timestamp};
 
 use crate::commands::backup::ls;
+use crate::commands::service::update_spec;
 
 /// A restored task can wait for something that only the user can provide, such as another restore.
 const START_WAIT_MAX: Duration = Duration::from_mins(1);
@@ -172,8 +173,7 @@ impl Restore {
             if view.service.is_empty() || !(is_present || view.is_lost) {
                 continue;
             }
-            let request = GetServiceRequest { key: view.service.clone() };
-            let service = connection.control().get_service(request).await?.into_view()?.service;
+            let service = update_spec::read(connection, &view.service).await?;
             if service.spec.labels.get(STACK_LABEL) == Some(stack) {
                 slots.push((view.service, view.record.subject.slot));
             }
@@ -386,9 +386,7 @@ async fn is_starting(
     slot: u64,
     volume_move: &VolumeMove,
 ) -> Result<bool, Error> {
-    let request =
-        ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
-    let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
+    let tasks = connection.list_tasks(vec![service.to_owned()]).await?;
     let mut wanted =
         tasks.iter().filter(|task| task.slot == slot && task.desired_state <= TaskState::Running);
     Ok(wanted.any(|task| {

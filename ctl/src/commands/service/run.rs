@@ -8,7 +8,7 @@ use ctl_client::connection::session::{DetachKeys, Session, SessionEnd, SessionOp
 use ctl_client::error::Error;
 use ctl_client::flags::parse::env;
 use ctl_client::output;
-use proto::control::{ListTasksRequest, RemoveServiceRequest, RunCommandRequest};
+use proto::control::{RemoveServiceRequest, RunCommandRequest};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 use types::{TaskId, TaskState};
@@ -126,9 +126,7 @@ impl Run {
             has_volumes: self.volumes,
         };
         let response = connection.control().run_command(request).await?;
-        for warning in response.warnings {
-            output::note(format!("warning: {warning}"));
-        }
+        output::warnings(&response.warnings);
         Ok(response.job)
     }
 }
@@ -162,9 +160,7 @@ async fn remove(host: &Host, connection: &Connection, job: &str) -> Result<(), E
 async fn prepared_task(connection: &Connection, job: &str) -> Result<TaskId, Error> {
     let mut shown = String::new();
     loop {
-        let request =
-            ListTasksRequest { services: vec![job.to_owned()], ..ListTasksRequest::default() };
-        let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
+        let tasks = connection.list_tasks(vec![job.to_owned()]).await?;
         if let Some(task) = tasks.into_iter().max_by_key(|task| task.meta.creation()) {
             let state = task.status.state;
             let problem = &task.status.err;

@@ -2,11 +2,19 @@
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use ctl_client::error::Error;
 use ctl_client::flags::edit::set;
 use types::schedule::Overlap;
 use types::{ServiceSpec, duration};
+
+use super::choices::Choices;
+
+const OVERLAPS: Choices<Overlap> = Choices(&[
+    ("forbid", Overlap::Forbid),
+    ("allow", Overlap::Allow),
+    ("replace", Overlap::Replace),
+]);
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Schedule")]
@@ -19,22 +27,11 @@ pub(crate) struct ScheduleFlags {
     #[arg(long, value_name = "ZONE")]
     schedule_timezone: Option<String>,
     /// Policy if the previous run is still active [default: forbid]
-    #[arg(long, value_name = "POLICY", value_enum)]
-    schedule_overlap: Option<OverlapFlag>,
+    #[arg(long, value_name = "POLICY", value_parser = OVERLAPS)]
+    schedule_overlap: Option<Overlap>,
     /// How late a run may start after an outage of the managers [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     schedule_window: Option<Duration>,
-}
-
-// The variants have `//` comments, because clap would show doc comments in the help.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum OverlapFlag {
-    // Skip the new run
-    Forbid,
-    // Run both at the same time
-    Allow,
-    // Stop the previous run
-    Replace,
 }
 
 impl ScheduleFlags {
@@ -61,12 +58,7 @@ impl ScheduleFlags {
         };
         set(&mut schedule.timezone, self.schedule_timezone);
         set(&mut schedule.window, self.schedule_window);
-        let overlap = self.schedule_overlap.map(|policy| match policy {
-            OverlapFlag::Forbid => Overlap::Forbid,
-            OverlapFlag::Allow => Overlap::Allow,
-            OverlapFlag::Replace => Overlap::Replace,
-        });
-        set(&mut schedule.overlap, overlap);
+        set(&mut schedule.overlap, self.schedule_overlap);
         Ok(())
     }
 }

@@ -30,7 +30,7 @@ use super::dns::DnsUpdateFlags;
 use super::flags::SpecFlags;
 use super::update_spec::{self, SpecUpdate};
 use super::wait::{Operation, WaitFlags};
-use crate::commands::content::reference::{Changes, Reference, reference};
+use crate::commands::content::reference::{Changes, Reference, reference, remove_references};
 use crate::commands::registry::ImageFlags;
 
 /// Update a service
@@ -179,11 +179,11 @@ impl Update {
         let connection = host.connect().await?;
         self.resolve_networks(&connection).await?;
         env::warn_unset(&self.env_add);
-        let secrets_and_configs = Changes::find(&connection, &self.secret_add, &self.config_add)
-            .await?
-            .without(&self.secret_rm, &self.config_rm);
+        let added = Changes::find(&connection, &self.secret_add, &self.config_add).await?;
         let apply_flags = |spec: &mut ServiceSpec| {
-            secrets_and_configs.apply(spec);
+            // Removals come first, so that `-rm` and `-add` of a secret or config replace it.
+            remove_references(spec, &self.secret_rm, &self.config_rm);
+            added.apply(spec);
             self.apply(spec)
         };
         let (update, operation) = if self.rollback {
@@ -212,11 +212,8 @@ impl Update {
             let key = target.to_string();
             let request = GetNetworkRequest { key: key.clone() };
             let view = connection.control().get_network(request).await?.network.unwrap_or_default();
-            if view.predefined {
-                *target = key.into();
-            } else {
-                *target = view.network.unwrap_or_default().id.into();
-            }
+            let stored = if view.predefined { key } else { view.network.unwrap_or_default().id };
+            *target = stored.into();
         }
         Ok(())
     }

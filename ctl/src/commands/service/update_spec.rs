@@ -34,9 +34,7 @@ pub(crate) async fn write(
         Ok(Box::new(connection.control().update_service(request).await?))
     })
     .await?;
-    for warning in &response.warnings {
-        output::note(format!("warning: {warning}"));
-    }
+    output::warnings(&response.warnings);
     let service = Box::new(response.into_service()?);
     let previous = service.previous_spec.as_ref();
     let spec = &service.spec;

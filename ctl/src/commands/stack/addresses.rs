@@ -8,7 +8,6 @@ use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
 use futures::future::join_all;
-use proto::control::ListTasksRequest;
 use proto::local::FindClosedPortsRequest;
 use types::network::{Protocol, PublishMode, PublishedPort};
 use types::node::{NodeState, is_public};
@@ -111,8 +110,7 @@ async fn tasks_with_host_ports(
     if services.is_empty() {
         return Ok(vec![]);
     }
-    let request = ListTasksRequest { services, ..ListTasksRequest::default() };
-    Ok(connection.control().list_tasks(request).await?.into_tasks()?)
+    connection.list_tasks(services).await
 }
 
 fn by_service<'s>(

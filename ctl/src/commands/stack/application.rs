@@ -1,6 +1,7 @@
 //! `swarmctl deploy` and `swarmctl rollback`
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
@@ -33,6 +34,8 @@ use crate::commands::service::Operation;
     after_help = "Examples:
   swarmctl deploy
   swarmctl deploy --plan
+  swarmctl deploy --env staging
+  swarmctl deploy --images-from shop-staging
   swarmctl deploy -f compose.yaml -f production.yaml --env-file production.env shop
 
 A new stack gets the rules of Compose: compose.override.yaml applies, and mounted paths such as
@@ -47,6 +50,12 @@ pub(crate) struct DeployApplication {
     /// Node for a new stack [default: the one with its paths and devices, or else with the fewest tasks]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Use the images of the last working deployment of this stack, and build none
+    #[arg(long, value_name = "STACK", conflicts_with_all = ["no_build", "no_cache"])]
+    images_from: Option<String>,
+    /// Remove the stack and its volumes this long after its last deployment; 0 keeps it again
+    #[arg(long, value_name = "DURATION", value_parser = types::duration::parse_with_days)]
+    expires: Option<Duration>,
     #[command(flatten)]
     plan: PlanFlags,
     /// Save the data before a release with a pause of up to 60 s, or save none [default: all, within 10 s]
@@ -72,7 +81,12 @@ impl DeployApplication {
             ending,
         };
         let choice = Choice::new(self.rules, Rules::Compose);
-        let files = FileSource { host, flags: &self.deploy, choice, node: self.node };
+        let files = FileSource {
+            node: self.node,
+            images_from: self.images_from,
+            lifetime: self.expires,
+            ..FileSource::new(host, &self.deploy, choice)
+        };
         deployment.run(Source::Files(files)).await
     }
 }

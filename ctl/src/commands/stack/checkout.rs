@@ -2,6 +2,7 @@
 //! builds, mounted files, and what the nodes have outside of the swarm.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use compose::Project;
 use ctl_client::connection::connect::{Connection, Host};
@@ -37,6 +38,8 @@ pub(super) struct FileSource<'a> {
     pub(super) choice: Choice,
     /// The node that the user has named for a new stack.
     pub(super) node: Option<String>,
+    pub(super) images_from: Option<String>,
+    pub(super) lifetime: Option<Duration>,
 }
 
 /// The Compose files of a deployment, after they were read.
@@ -54,13 +57,18 @@ pub(super) struct Checkout {
     if_changed: IfChanged,
 }
 
-impl FileSource<'_> {
+impl<'a> FileSource<'a> {
+    pub(super) fn new(host: &'a Host, flags: &'a DeployFlags, choice: Choice) -> Self {
+        Self { host, flags, choice, node: None, images_from: None, lifetime: None }
+    }
+
     pub(super) async fn read(self, goal: Goal) -> Result<Draft, Error> {
         let Self { host, flags, choice, .. } = self;
         let files = flags.files(choice)?;
         let name_source = NameSource::of(&files);
+        let is_environment = files.input.environment.is_some();
         let (connection, stored, mut project) = load(host, files).await?;
-        let rules = choice.rules(stored.rules);
+        let rules = choice.announced_rules(&project.name, stored.rules);
         let deployed = stored.deployed.services;
         let builds = StackBuilds::new(&project, &deployed, stored.reusable_builds);
         let notes = Notes::of(&project, stored.notes).await;
@@ -68,21 +76,24 @@ impl FileSource<'_> {
         let mistake = notes.other_application(&project, &deployed).filter(|_| is_guessed);
         output::warnings(mistake.as_slice());
 
-        let mut predecessors = Predecessors::default();
-        let mut survey = Survey::default();
-        if host.role()? == Some(ClientRole::Deployer) {
+        let is_deployer = host.role()? == Some(ClientRole::Deployer);
+        // The builds of an environment must not move the tags of production either.
+        if is_deployer || is_environment {
             flags.rename_for_deployer(&mut project);
+        }
+        let (mut predecessors, survey) = if is_deployer {
+            Default::default()
         } else {
-            predecessors = Predecessors::find(host, &connection, &project, &deployed).await?;
+            survey_nodes(host, &connection, &project, &deployed, rules).await?
+        };
+        if deployed.is_empty() && !is_deployer && !is_environment {
             let spec = project.stack();
-            if deployed.is_empty() {
-                let earlier = renamed::find(&connection, &spec, name_source, &notes.present);
-                predecessors.risks.extend(earlier.await?);
-            }
-            if rules == Rules::Compose {
-                survey = survey::of_new_paths(&connection, &spec, &deployed).await?;
-                survey.docker_nodes.extend(&predecessors.docker_nodes);
-            }
+            predecessors
+                .risks
+                .extend(renamed::find(&connection, &spec, name_source, &notes.present).await?);
+        }
+        if self.images_from.is_some() {
+            project.forget_builds();
         }
         let mut checkout = Checkout {
             spec: project.stack(),
@@ -95,11 +106,6 @@ impl FileSource<'_> {
             if_changed: flags.if_changed(),
         };
         let stack = checkout.project.name.clone();
-        if choice == Choice::StoredOr(Rules::Compose) && rules == Rules::Docker {
-            output::note(format!(
-                "Stack {stack} keeps Docker's rules: `--rules compose` converts it."
-            ));
-        }
         if !flags.prune {
             checkout.find_leftovers(choice);
         }
@@ -121,12 +127,31 @@ impl FileSource<'_> {
             builds: images.records.iter().map(Into::into).collect(),
             commit: commit.as_ref().map(Into::into),
             node: self.node,
+            images_from: self.images_from,
+            lifetime: self.lifetime.map(|time| time.as_nanos().try_into().unwrap_or(u64::MAX)),
             pulled_images: pulled_images(project),
             survey: Some((&survey).into()),
             ..flags.request(&connection, spec).await?
         };
         Ok(Draft { connection, stack, request, checkout: Some(checkout) })
     }
+}
+
+/// Finds what the nodes have outside of the swarm. A deployer cannot do that.
+async fn survey_nodes(
+    host: &Host,
+    connection: &Connection,
+    project: &Project,
+    deployed: &[ServiceSpec],
+    rules: Rules,
+) -> Result<(Predecessors, Survey), Error> {
+    let predecessors = Predecessors::find(host, connection, project, deployed).await?;
+    let mut survey = Survey::default();
+    if rules == Rules::Compose {
+        survey = survey::of_new_paths(connection, &project.stack(), deployed).await?;
+        survey.docker_nodes.extend(&predecessors.docker_nodes);
+    }
+    Ok((predecessors, survey))
 }
 
 fn update_defaults(project: &Project) -> impl Iterator<Item = (String, UpdateDefaults)> {
@@ -154,7 +179,9 @@ async fn load(host: &Host, mut files: Files) -> Result<(Connection, Stored, Proj
     let found: Result<_, Error> = Box::pin(lookup).await;
     match found {
         Ok((connection, stored)) => {
+            let input = files.input.clone();
             let project = files.load(stored.clone())?;
+            Box::pin(Files::check_separation(input, host, &connection, &project)).await?;
             Ok((connection, stored, project))
         }
         // Errors in the files are also reported without a swarm.

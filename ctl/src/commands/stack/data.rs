@@ -19,6 +19,7 @@ use types::deployment::ReturnedVolume;
 use types::deployment::data::{DataProgress, DataRollback};
 use types::{ChangePlan, Timestamp};
 
+pub(super) use self::choice::from_backup;
 use self::choice::{Choice, Fate};
 use super::saving::random_number;
 use crate::commands::history::deployments;
@@ -33,7 +34,9 @@ pub(crate) struct DataReturn<'c> {
     connection: &'c Connection,
     stack: &'c str,
     to: Option<u64>,
-    rollback: DataRollback,
+    /// The stack whose data it copies instead.
+    source: Option<&'c str>,
+    pub(super) rollback: DataRollback,
     choices: Vec<Choice>,
 }
 
@@ -59,14 +62,28 @@ impl<'c> DataReturn<'c> {
         Ok(this)
     }
 
+    pub(super) fn new(connection: &'c Connection, stack: &'c str, source: Option<&'c str>) -> Self {
+        let rollback = DataRollback { attempt: random_number(), ..DataRollback::default() };
+        Self { connection, stack, to: None, source, rollback, choices: vec![] }
+    }
+
+    pub(super) async fn request_plan(&mut self) -> Result<(), Error> {
+        self.rollback = self.call(self.dry_run()).await?;
+        Ok(())
+    }
+
+    /// The same return, with these copies, and with what the user has accepted in `connection`.
+    pub(super) fn with_copies(self, connection: &'c Connection, copies: &[ReturnedVolume]) -> Self {
+        Self { connection, choices: choice::begun(copies), ..self }
+    }
+
     async fn of_managers(
         connection: &'c Connection,
         stack: &'c str,
         to: Option<u64>,
     ) -> Result<Self, Error> {
-        let rollback = DataRollback { attempt: random_number(), ..DataRollback::default() };
-        let mut this = Self { connection, stack, to, rollback, choices: vec![] };
-        this.rollback = this.call(this.dry_run()).await?;
+        let mut this = Self { to, ..Self::new(connection, stack, None) };
+        this.request_plan().await?;
         if this.rollback.attempt == 0 {
             let problem = "the managers cannot complete a return yet: run `swarmctl upgrade`";
             return Err(Error::Failed(problem.to_owned()));
@@ -221,6 +238,7 @@ impl<'c> DataReturn<'c> {
             present: self.rollback.present,
             volumes: self.choices.iter().filter_map(Choice::copy).map(Into::into).collect(),
             attempt: self.rollback.attempt,
+            source: self.source.map(str::to_owned),
         }
     }
 

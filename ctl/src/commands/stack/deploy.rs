@@ -45,7 +45,7 @@ impl Deploy {
             ending: Ending::Docker(self.wait),
         };
         let choice = Choice::StoredOr(Rules::Docker);
-        let files = FileSource { host, flags: &self.deploy, choice, node: None };
+        let files = FileSource::new(host, &self.deploy, choice);
         deployment.run(Source::Files(files)).await
     }
 }

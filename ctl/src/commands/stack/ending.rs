@@ -44,6 +44,7 @@ impl Waiting {
 pub(super) enum Achieved {
     Deployment,
     Rollback,
+    Copy,
 }
 
 /// Prints what the stack now is, and the addresses of all but the leftovers.
@@ -67,6 +68,7 @@ pub(super) async fn print_result(
         }
         Some(Achieved::Deployment) => output::line(format!("Stack {name} is deployed."))?,
         Some(Achieved::Rollback) => output::line(format!("Stack {name} is rolled back."))?,
+        Some(Achieved::Copy) => output::line(format!("Stack {name} runs with the copied data."))?,
         None => {}
     }
     services.retain(|service| !leftovers.contains(service.spec.name.as_str()));

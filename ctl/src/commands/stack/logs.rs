@@ -19,12 +19,14 @@ use super::service_ids;
 pub(crate) struct Logs {
     #[command(flatten)]
     logs: service_logs::Logs,
+    #[command(flatten)]
+    environment: super::files::EnvironmentFlag,
 }
 
 impl Logs {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let stacks = match self.logs.keys() {
-            [] => vec![super::files::default_name(host).await?],
+            [] => vec![self.environment.default_name(host).await?],
             names => names.to_vec(),
         };
         let connection = host.connect().await?;

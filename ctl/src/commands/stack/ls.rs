@@ -1,12 +1,11 @@
 //! `swarmctl stack ls`
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output::format::{Column, Format, Row, print_rows, row, shown};
 use ctl_client::output::natural;
+use itertools::Itertools as _;
 use proto::control::{ListServicesRequest, ServiceView};
 use types::stack::STACK_LABEL;
 
@@ -33,17 +32,12 @@ impl Ls {
 
 /// One row per stack. As in Docker, the stacks are derived from the labels of the services.
 fn rows(views: Vec<ServiceView>) -> Vec<Row> {
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for view in views {
-        let spec = view.service.and_then(|service| service.spec);
-        let stack = spec.and_then(|mut spec| spec.labels.remove(STACK_LABEL));
-        if let Some(stack) = stack {
-            *counts.entry(stack).or_default() += 1;
-        }
-    }
-    let mut stacks: Vec<_> = counts.into_iter().collect();
-    stacks.sort_by(|(left, _), (right, _)| natural::order(left, right));
-    let cells = stacks.into_iter().map(|(name, count)| [name.into(), count.to_string().into()]);
+    let specs = views.into_iter().filter_map(|view| view.service?.spec);
+    let counts = specs.filter_map(|mut spec| spec.labels.remove(STACK_LABEL)).counts();
+    // Names that the natural order does not distinguish stay in the order of their bytes.
+    let stacks =
+        counts.into_iter().sorted().sorted_by(|(left, _), (right, _)| natural::order(left, right));
+    let cells = stacks.map(|(name, count)| [name.into(), count.to_string().into()]);
     cells.map(|values| row(&COLUMNS, values)).collect()
 }
 

@@ -1,7 +1,5 @@
 //! `swarmctl stack outdated`
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use clap::{Arg, Args};
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::credentials::credentials;
@@ -11,12 +9,11 @@ use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::format::{Column, Format, Row, is_default_table, print_rows, row, shown};
 use ctl_client::output::natural;
 use futures::StreamExt as _;
+use itertools::Itertools as _;
+use proto::control::ListOutdatedImagesRequest;
 use proto::control::outdated_image::Latest;
-use proto::control::{ListOutdatedImagesRequest, ListServicesRequest};
 use seal::CREDENTIALS_CONTEXT;
-use types::ServiceSpec;
 use types::missing::{Missing, NameKind};
-use types::stack::STACK_LABEL;
 
 use super::deployment::{Deployment, Ending};
 use super::draft::{Source, StoredStack};
@@ -114,22 +111,14 @@ impl Outdated {
 
     /// Fails if one of the named stacks does not exist.
     async fn select_stacks(&self, connection: &Connection) -> Result<Vec<StoredStack>, Error> {
-        let list = connection.control().list_services(ListServicesRequest::default()).await?;
-        let mut services: BTreeMap<String, Vec<ServiceSpec>> = BTreeMap::new();
-        for view in list.into_views()? {
-            if let Some(stack) = view.service.spec.labels.get(STACK_LABEL).cloned() {
-                services.entry(stack).or_default().push(view.service.spec);
-            }
-        }
+        let services = super::specs_by_stack(connection).await?;
         let mut names = self.stacks.clone();
         if names.is_empty() {
             names.extend(services.keys().cloned());
             names.sort_by(|left, right| natural::order(left, right));
         }
-        let mut seen = BTreeSet::new();
-        names.retain(|name| seen.insert(name.clone()));
         let mut stacks = vec![];
-        for name in names {
+        for name in names.into_iter().unique() {
             let Some(specs) = services.get(&name) else {
                 let missing = Missing::new(NameKind::Stack, &name);
                 return Err(Error::not_found(&missing, format!("nothing found in stack: {name}")));

@@ -53,7 +53,7 @@ impl Plan {
             ending: Ending::Plan(&flags),
         };
         let choice = Choice::StoredOr(Rules::Docker);
-        let files = FileSource { host, flags: &self.deploy, choice, node: None };
+        let files = FileSource::new(host, &self.deploy, choice);
         deployment.run(Source::Files(files)).await
     }
 }

@@ -4,15 +4,14 @@
 //! while `shop` keeps running with the data. A new key `name` has the same effect. Only the user knows
 //! whether that is meant to be a copy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use compose::Input;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
-use proto::control::ListServicesRequest;
 use types::container_spec::MountKind;
 use types::risk::{Risk, RiskKind};
-use types::stack::{FileNotes, STACK_LABEL};
+use types::stack::FileNotes;
 use types::{ServiceSpec, StackSpec};
 
 use super::files::Files;
@@ -52,13 +51,7 @@ pub(super) async fn find(
     if source == NameSource::Command || !has_data {
         return Ok(None);
     }
-    let list = connection.control().list_services(ListServicesRequest::default()).await?;
-    let mut stacks: BTreeMap<String, Vec<ServiceSpec>> = BTreeMap::new();
-    for view in list.into_views()? {
-        if let Some(stack) = view.service.spec.labels.get(STACK_LABEL) {
-            stacks.entry(stack.clone()).or_default().push(view.service.spec);
-        }
-    }
+    let stacks = super::specs_by_stack(connection).await?;
     for (old, services) in stacks.iter().filter(|(old, services)| shares_data(new, old, services)) {
         let earlier = Stored::read(connection, old).await?.notes;
         // Another computer has another directory. There, only the repository or the services can tell.

@@ -46,6 +46,16 @@ impl Choice {
         self == Self::StoredOr(Rules::Docker)
     }
 
+    /// Like [`Self::rules`], with a note if these are not what the command would give a new stack.
+    pub(super) fn announced_rules(self, stack: &str, stored: Option<Rules>) -> Rules {
+        if self == Self::StoredOr(Rules::Compose) && stored == Some(Rules::Docker) {
+            ctl_client::output::note(format!(
+                "Stack {stack} keeps Docker's rules: `--rules compose` converts it."
+            ));
+        }
+        self.rules(stored)
+    }
+
     pub(super) fn rules(self, stored: Option<Rules>) -> Rules {
         match self {
             Self::StoredOr(default) => stored.unwrap_or(default),

@@ -10,7 +10,6 @@ mod upload;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use compose::{MountedPath, Project};
@@ -20,6 +19,7 @@ use ctl_client::flags::node;
 use ctl_client::output::human;
 use ctl_client::output::progress::Progress;
 use ctl_local::outgoing::{PrivateFiles, Verdict};
+use derive_more::Display;
 use project_files::Change;
 pub(super) use project_files::IfChanged;
 use serde::Serialize;
@@ -73,55 +73,34 @@ impl KeptPaths {
 }
 
 /// Harm that sending the files can do.
+#[derive(Display)]
 pub(super) enum FileRisk {
     /// A file is private, or outside of the project. The text is that of [`Verdict::Ask`].
     Leak(String),
     /// A missing path becomes a directory where a service has a file now.
-    ReplacedFile {
-        path: String,
-    },
+    #[display("{}", Missing::ReplacesFile.describe(path))]
+    ReplacedFile { path: String },
     /// Containers have written to these files too.
-    Overwritten {
-        paths: String,
-    },
-    Large {
-        bytes: u64,
-        largest_paths: String,
-    },
-}
-
-impl fmt::Display for FileRisk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Leak(text) => f.write_str(text),
-            Self::ReplacedFile { path } => f.write_str(&Missing::ReplacesFile.describe(path)),
-            Self::Overwritten { paths } => write!(
-                f,
-                "--overwrite-files replaces what containers have written to {paths}: if that is \
-                 data, move its directory out of the project, and the node keeps its own"
-            ),
-            Self::Large { bytes, largest_paths } => write!(
-                f,
-                "the files to send have {}, which is more than {} MiB; most are in {largest_paths}",
-                human::size(*bytes),
-                UNASKED_BYTES_MAX >> 20
-            ),
-        }
-    }
+    #[display(
+        "--overwrite-files replaces what containers have written to {paths}: if that is data, move \
+         its directory out of the project, and the node keeps its own"
+    )]
+    Overwritten { paths: String },
+    #[display(
+        "the files to send have {}, which is more than {} MiB; most are in {largest_paths}",
+        human::size(*bytes),
+        UNASKED_BYTES_MAX >> 20
+    )]
+    Large { bytes: u64, largest_paths: String },
 }
 
 /// A line of a plan.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Display, Serialize)]
+#[display("file {path}: {action}")]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct FileChange {
     pub(super) path: String,
     pub(super) action: &'static str,
-}
-
-impl fmt::Display for FileChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "file {}: {}", self.path, self.action)
-    }
 }
 
 impl Transfer {
@@ -141,10 +120,7 @@ impl Transfer {
         }
         let deployed: BTreeMap<&str, &TaskSpec> =
             services.iter().map(|service| (service.name.as_str(), &*service.task)).collect();
-        let directory = project
-            .directory
-            .canonicalize()
-            .map_err(|source| Error::File { path: project.directory.clone(), source })?;
+        let directory = project.directory.canonicalize().map_err(Error::at(&project.directory))?;
         let mut tasks = tasks_of(spec);
         let private = PrivateFiles::of(project);
         let mut places = BTreeMap::new();

@@ -132,8 +132,8 @@ pub(super) async fn rotate_to_external(
     };
     let response = connection.control().rotate_root(request).await?;
     let target = TargetRoot::of(&response.cluster.unwrap_or_default());
-    let quiet = ProgressOutput { is_quiet: true, ..ProgressOutput::default() };
-    let rotation = wait_for_rotation(connection, &target, quiet);
+    let is_quiet = true;
+    let rotation = wait_for_rotation(connection, &target, ProgressOutput::new(is_quiet));
     tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, rotation).await.unwrap_or_else(|_| {
         Err(Error::Failed(format!(
             "the external CA {} did not sign a valid certificate: the log of swarmd has the reason",
@@ -241,7 +241,6 @@ impl TargetRoot {
 }
 
 /// Progress output: redrawn on a terminal, line by line otherwise.
-#[derive(Default)]
 struct ProgressOutput {
     is_quiet: bool,
     is_terminal: bool,
@@ -292,9 +291,7 @@ async fn get_cluster(connection: &Connection) -> Result<ClusterView, Error> {
 /// The content of a file, or an empty text, which means "not set" in the request.
 fn read_pem(path: Option<&Path>) -> Result<String, Error> {
     path.map_or(Ok(String::new()), |path| {
-        std::fs::File::open(path)
-            .and_then(types::text_file::read)
-            .map_err(|source| Error::File { path: path.to_owned(), source })
+        std::fs::File::open(path).and_then(types::text_file::read).map_err(Error::at(path))
     })
 }
 

@@ -141,14 +141,9 @@ impl Update {
                 rotate_data_keys: self.rotate_data_keys,
                 ..UpdateClusterRequest::default()
             };
-            let updated = control
-                .update_cluster(request)
-                .await?
-                .cluster
-                .and_then(|cluster| cluster.spec)
-                .unwrap_or_default();
-            if let Some(routes) = &updated.routes {
-                super::routes::print_terms(stored.routes.as_ref(), routes)?;
+            let updated = control.update_cluster(request).await?.cluster;
+            if let Some(routes) = updated.and_then(|view| view.spec?.routes) {
+                super::routes::print_terms(stored.routes.as_ref(), &routes)?;
                 if let Some(dns) = routes.acme_dns.as_ref().filter(|_| self.routes.sets_up_dns()) {
                     super::routes::print_test_order(dns)?;
                 }

@@ -145,17 +145,12 @@ struct Objects {
 impl Objects {
     async fn fetch(connection: &Connection) -> Result<Self, Error> {
         let request = ListRequest { all: true, ..ListRequest::default() };
-        let containers = connection.local_containers()?.list(request).await?;
-        let networks = connection.local_networks()?.list(ListNetworksRequest {}).await?;
-        let images = connection.images()?.list(ListImagesRequest {}).await?;
-        let volumes = connection.volumes()?.list(ListVolumesRequest::default()).await?;
-        let cache = connection.build_cache()?.get_usage(builds::GetUsageRequest {}).await?;
         Ok(Self {
-            cache,
-            containers: containers.containers,
-            networks: networks.networks,
-            images: images.images,
-            volumes: volumes.volumes,
+            containers: connection.local_containers()?.list(request).await?.containers,
+            networks: connection.local_networks()?.list(ListNetworksRequest {}).await?.networks,
+            images: connection.images()?.list(ListImagesRequest {}).await?.images,
+            volumes: connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes,
+            cache: connection.build_cache()?.get_usage(builds::GetUsageRequest {}).await?,
         })
     }
 }

@@ -1,7 +1,6 @@
 //! Checks what a schedule of backups saves, and names what it omits.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::Path;
 
 use types::ServiceSpec;
@@ -46,27 +45,19 @@ pub(super) fn data_problem(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// A written mount that the backups of its service omit.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{path}: {reason}")]
 struct Omission {
     /// The target of a volume, or the source of a bind mount.
     path: String,
     reason: Reason,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 enum Reason {
+    #[display("it is no local named volume")]
     UnsavableVolume,
     Refused(PathRefusal),
-}
-
-impl fmt::Display for Omission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { path, reason } = self;
-        match reason {
-            Reason::UnsavableVolume => write!(f, "{path}: it is no local named volume"),
-            Reason::Refused(refusal) => write!(f, "{path}: {refusal}"),
-        }
-    }
 }
 
 /// Names the written mounts that the backups of a service omit, when a write adds to them.

@@ -78,11 +78,7 @@ fn resolve_version<Id: ContentKind>(content: &Content<Id>, requested: u64) -> Re
         return Ok(version);
     }
     let versions: Vec<_> = content.versions.iter().map(|known| known.number.to_string()).collect();
-    Err(Error::Invalid(Invalid::new(
-        format!("ContainerSpec.{kind}s[{name:?}].Version"),
-        format!(
-            "{kind} {name} has no version {version}: valid versions are {}",
-            versions.join(", ")
-        ),
-    )))
+    let list = versions.join(", ");
+    let problem = format!("{kind} {name} has no version {version}: valid versions are {list}");
+    Err(Invalid::new(format!("ContainerSpec.{kind}s[{name:?}].Version"), problem).into())
 }

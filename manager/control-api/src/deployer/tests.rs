@@ -6,6 +6,7 @@ mod exec;
 mod fields;
 mod firewall;
 mod grants;
+mod reading;
 mod takeover;
 
 use store::Action;

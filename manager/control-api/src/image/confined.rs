@@ -41,7 +41,8 @@ impl ControlApi {
         }
         if !deployer.allows_image(&name) {
             let logins = Vec::from_iter(self.login_of_user(&name, &options)?);
-            let resolved = self.resolve_in_public_registry(&name, &options, &logins).await?;
+            let resolved =
+                self.resolve_in_public_registry(&name, stored, &options, &logins).await?;
             self.note_volumes_of(&name, &resolved).await;
             let shown = self.name_for_spec(name, &resolved.digest, stored, &logins).await?;
             pin(spec, shown, resolved);
@@ -131,6 +132,7 @@ impl ControlApi {
     async fn resolve_in_public_registry(
         &self,
         name: &Reference,
+        stored: Option<&Service>,
         options: &ImageOptions,
         logins: &[Login],
     ) -> Result<Resolved, Error> {
@@ -149,7 +151,8 @@ impl ControlApi {
         if !addresses.into_iter().chain(host.parse().ok()).all(is_public) {
             return Err(refused("its registry has an internal address"));
         }
-        let client = self.registry.as_ref().ok_or_else(|| refused("no registry can be asked"))?;
+        let client =
+            &self.registry_for(name, stored).ok_or_else(|| refused("no registry can be asked"))?;
         let query = Box::pin(resolve_in_registry(client, name, logins));
         match tokio::time::timeout(REGISTRY_TIMEOUT, query).await {
             Ok(Ok(resolved)) => Ok(resolved),

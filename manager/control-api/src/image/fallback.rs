@@ -15,6 +15,7 @@ use types::node::NodeState;
 use types::{Service, Timestamp};
 
 use super::node_images;
+use crate::ControlApi;
 
 /// Why a registry has not provided an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +49,27 @@ pub(super) enum Verdict {
     Unlisted,
     /// No node has the image. An older one with the same tag is no substitute.
     Lost,
+}
+
+impl ControlApi {
+    /// The client for the lookup of a tag. It keeps the digest that `stored`, or else the swarm, has
+    /// from the registry, as long as the images for the nodes are the same.
+    #[must_use]
+    pub fn registry_for(
+        &self,
+        name: &Reference,
+        stored: Option<&Service>,
+    ) -> Option<registry::Client> {
+        let client = self.registry.clone()?;
+        let state = self.store.state();
+        let known =
+            stored.map_or_else(|| known_image(&state, name, None), |own| pinned_by(own, name));
+        let resolved = known.filter(|known| known.origin == TagOrigin::Resolved);
+        let earlier = resolved.and_then(|known| name.clone().pinned_to(&known.digest).ok());
+        let Some(earlier) = earlier else { return Some(client) };
+        let nodes = state.nodes().filter_map(|node| node.description.as_ref());
+        Some(client.preferring(earlier, nodes.map(|node| node.platform.clone()).collect()))
+    }
 }
 
 /// The image that the swarm knows under a name. `stored` is the service that shall run it.

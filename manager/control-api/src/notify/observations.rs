@@ -57,6 +57,7 @@ impl ControlApi {
                 }),
                 crashes: view.crashes,
                 needs_managers: view.needs_managers.clone(),
+                awaits_masking: view.awaits_masking,
             }
         });
         let services: Vec<_> = views.collect();

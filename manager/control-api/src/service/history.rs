@@ -16,6 +16,7 @@ impl ControlApi {
     pub fn service_history(&self, key: &str) -> Result<Vec<DeploymentView>, Error> {
         let state = self.state();
         let service = key::service(&state, key)?;
+        let stack = types::one_off::owning_stack(&service.spec.labels).map(String::as_str);
         // The specs have the same order as the entries. One that was too large to keep is `None`.
         let earlier = state.history(ObjectId::Service(service.id)).iter();
         let specs = earlier.map(Earlier::spec).chain([Some(service.spec.clone())]);
@@ -27,7 +28,7 @@ impl ControlApi {
             // The history can have gaps, and a spec is only compared with its direct predecessor.
             let old = if follows_previous { previous_spec } else { None };
             let changes = spec_changes(&state, number, old, spec.clone());
-            views.push(self.deployment_view(entry, changes));
+            views.push(self.deployment_view(stack, entry, changes));
             previous_spec = spec;
         }
         if let Some(present) = views.last_mut() {

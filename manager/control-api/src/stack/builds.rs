@@ -111,7 +111,7 @@ pub(super) fn service_with_build<'a>(
     user_of(state, stack, record)
 }
 
-fn stored_records<'a>(state: &'a State, stack: &str) -> &'a [BuildRecord] {
+pub(super) fn stored_records<'a>(state: &'a State, stack: &str) -> &'a [BuildRecord] {
     state.stack_by_name(stack).map_or(&[], |stored| &stored.builds)
 }
 

@@ -1,5 +1,6 @@
 //! The managers' steps in a rollback that [also returns data](types::deployment::data).
 
+mod copy;
 mod history;
 mod moves;
 
@@ -44,6 +45,8 @@ pub struct ReturnData {
     /// The number of the deployment for which the user has seen the plan. A dry run ignores it.
     pub present: u64,
     pub volumes: Vec<ReturnedVolume>,
+    /// The stack whose data is copied instead. The `volumes` then have its names.
+    pub source: Option<String>,
 }
 
 impl ControlApi {
@@ -56,6 +59,9 @@ impl ControlApi {
             let problem = "only an operator can return a volume from a backup";
             return Err(Error::Precondition(problem.to_owned()));
         }
+        if let Some(source) = &request.source {
+            return Box::pin(self.copy_data(source, &request)).await;
+        }
         if let Some(rollback) = begun(&self.store.state(), &request)? {
             return Ok(rollback);
         }
@@ -67,15 +73,8 @@ impl ControlApi {
         let target = select(&state, name, goal)?.ok_or_else(|| restore::no_target(&preview))?;
         self.check_earlier_images(&self.state(), &target.objects).await?;
         let present = present_deployment(&state, name).number;
-        let order = ReturnOrder {
-            stack: name.clone(),
-            attempt: *attempt,
-            present: if *dry_run { present } else { request.present },
-            target: target.number.unwrap_or(present),
-            author: self.author.as_deref().cloned(),
-            deployer: self.deployer.as_deref().cloned(),
-            copies: request.volumes.clone(),
-        };
+        let target = target.number.unwrap_or(present);
+        let order = ReturnOrder { target, ..self.order(&request, present) };
         let fill_draft = |draft: &mut Draft<'_>| stop_with_earlier_specs(draft, &order);
         fill_draft(&mut preview)?;
         let (plan, _) = self.change_stack(name, true, Recording::WithServices, fill_draft).await?;
@@ -103,6 +102,20 @@ impl ControlApi {
             self.store_moves(&order).await?;
         }
         Ok(rollback)
+    }
+
+    /// The order of a request, for a stack that keeps its `present` deployment.
+    fn order(&self, request: &ReturnData, present: u64) -> ReturnOrder {
+        ReturnOrder {
+            stack: request.stack.clone(),
+            attempt: request.attempt,
+            present: if request.dry_run { present } else { request.present },
+            target: present,
+            author: self.author.as_deref().cloned(),
+            deployer: self.deployer.as_deref().cloned(),
+            copies: request.volumes.clone(),
+            source: request.source.clone(),
+        }
     }
 
     /// A deployer must not replace paths of a machine that its stack does not write.
@@ -157,6 +170,7 @@ impl StackStopper {
         let api = ControlApi {
             author: order.author.clone().map(Arc::new),
             deployer: order.deployer.clone().map(Arc::new),
+            source: order.source.clone(),
             ..self.0.clone()
         };
         let fill_draft = |draft: &mut Draft<'_>| {
@@ -200,6 +214,10 @@ fn stop_with_earlier_specs(draft: &mut Draft<'_>, order: &ReturnOrder) -> Result
         )));
     }
     draft.data_return = Some(data_of(order));
+    if let Some(source) = &order.source {
+        copy::stop_and_close(draft, source);
+        return Ok(());
+    }
     let has_history = order.target > 0;
     restore::plan(
         draft,

@@ -10,7 +10,7 @@ use types::risk::{Risk, RiskKind};
 use types::secret::ContentId;
 use types::stack::builds::BuildRecord;
 use types::stack::saving::SavePlan;
-use types::stack::{FileNotes, STACK_LABEL, Stack};
+use types::stack::{Environment, FileNotes, STACK_LABEL, Stack};
 use types::update::FailureAction;
 use types::{Labels, NetworkId, NodeId, Service, ServiceSpec, StackId, Timestamp, Version};
 
@@ -96,6 +96,7 @@ pub(super) struct Draft<'a> {
     pub(super) accepted_risks: Vec<Risk>,
     /// The notes for the stack's record.
     pub(super) notes: FileNotes,
+    pub(super) environment: Environment,
     /// The builds that the request has recorded.
     pub(super) new_builds: Vec<BuildRecord>,
     /// The state on which the draft is based.
@@ -148,6 +149,7 @@ impl<'a> Draft<'a> {
             accepted_risks: vec![],
             new_builds: vec![],
             notes: stored.map(|stored| stored.notes.clone()).unwrap_or_default(),
+            environment: stored.map(|stored| stored.environment.clone()).unwrap_or_default(),
             before,
         }
     }
@@ -187,6 +189,7 @@ impl<'a> Draft<'a> {
     pub(super) fn remove_whole_stack(&mut self) {
         self.keeps_rollback_data = false;
         self.notes = FileNotes::default();
+        self.environment.lifetime = None;
         // One-off jobs are no members of the stack, but use its networks and secrets.
         let before = self.before.clone();
         for job in before.services().filter(|service| service.spec.task.is_one_off()) {
@@ -409,6 +412,25 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The stack's record after this change, still without an identity and a deployment.
+    pub(super) fn record(&self) -> Stack {
+        Stack {
+            id: StackId::MAX,
+            meta: types::Meta::default(),
+            name: self.stack.clone(),
+            previous: None,
+            leaving: self.leaving_networks.clone(),
+            deployment: None,
+            is_firewalled: is_firewalled(&self.before, &self.stack)
+                || is_firewalled(&self.state, &self.stack),
+            sources: self.sources(),
+            home: self.home(),
+            builds: self.api.builds_to_store(&self.state, &self.stack, &self.new_builds),
+            notes: self.notes.clone(),
+            environment: self.environment.clone(),
+        }
+    }
+
     /// Returns the changes and their actions, if all objects are valid. The last action writes or
     /// removes the stack's own record, with its deployment and what a rollback needs.
     pub(super) fn finish(mut self) -> Result<(Changes, Vec<Action>), Error> {
@@ -420,60 +442,47 @@ impl<'a> Draft<'a> {
         let leaving: Vec<_> = self.leaving_networks.iter().copied().filter(still_exists).collect();
         let stored_leaving = stored.as_ref().map(|stack| stack.leaving.clone()).unwrap_or_default();
         let is_unchanged = self.actions.is_empty() && leaving == stored_leaving;
-        let sources = self.sources();
-        let home = self.home();
-        let builds = self.api.builds_to_store(&self.state, &self.stack, &self.new_builds);
-        let notes = self.notes.clone();
+        let mut record = Stack { leaving, ..self.record() };
         if is_unchanged && self.keeps_rollback_data {
             // Another node for a volume is no new deployment, and neither are other notes or builds.
             let outdated = stored.filter(|stored| {
-                stored.sources != sources || stored.notes != notes || stored.builds != builds
+                (&stored.sources, &stored.notes, &stored.builds, &stored.environment)
+                    != (&record.sources, &record.notes, &record.builds, &record.environment)
             });
-            let record =
-                outdated.map(|stored| Stack { sources, notes, builds, ..Stack::clone(&stored) });
-            let actions = record.map(|record| Action::Update(record.into()));
+            let Stack { sources, notes, builds, environment, .. } = record;
+            let changed = outdated.map(|stored| Stack {
+                sources,
+                notes,
+                builds,
+                environment,
+                ..Stack::clone(&stored)
+            });
+            let actions = changed.map(|record| Action::Update(record.into()));
             return Ok((self.changes, Vec::from_iter(actions)));
         }
         // The services get the time of the stack's deployment, which shows that they belong to it.
         self.api.record_deployments(&self.before, &mut self.actions, self.now);
-        let (deployment, previous) =
-            if self.keeps_rollback_data { self.deployment_and_previous() } else { (None, None) };
+        if self.keeps_rollback_data {
+            (record.deployment, record.previous) = self.deployment_and_previous();
+        }
         self.add_updated_fields();
-        let is_needed = deployment.is_some()
-            || previous.is_some()
-            || !leaving.is_empty()
-            || !sources.is_empty();
-        let is_firewalled =
-            is_firewalled(&self.before, &self.stack) || is_firewalled(&self.state, &self.stack);
+        let is_needed = record.deployment.is_some()
+            || record.previous.is_some()
+            || !record.leaving.is_empty()
+            || !record.sources.is_empty();
         let record_action = match stored {
             None if !is_needed => return Ok((self.changes, self.actions)),
-            None => Action::Create(Object::from(Stack {
-                id: StackId::generate(&mut self.api.system.random()),
-                meta: types::Meta::default(),
-                name: self.stack.clone(),
-                previous,
-                leaving,
-                deployment,
-                is_firewalled,
-                sources,
-                home,
-                builds,
-                notes,
-            })),
+            None => {
+                let id = StackId::generate(&mut self.api.system.random());
+                Action::Create(Stack { id, ..record }.into())
+            }
             Some(stored) if !is_needed => {
                 Action::Remove { id: ObjectId::Stack(stored.id), version: None }
             }
-            Some(stored) => Action::Update(Object::from(Stack {
-                previous,
-                leaving,
-                deployment,
-                is_firewalled,
-                sources,
-                home,
-                builds,
-                notes,
-                ..Stack::clone(&stored)
-            })),
+            Some(stored) => {
+                let name = stored.name.clone();
+                Action::Update(Stack { id: stored.id, meta: stored.meta, name, ..record }.into())
+            }
         };
         self.apply(record_action)?;
         Ok((self.changes, self.actions))

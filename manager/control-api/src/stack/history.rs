@@ -21,7 +21,7 @@ const OBJECTS_MAX: usize = 200;
 impl ControlApi {
     /// Returns the retained deployments of a stack, oldest first.
     pub fn stack_history(&self, name: &str) -> Result<Vec<DeploymentView>, Error> {
-        self.check_own_stack(name)?;
+        self.check_readable_stack(name)?;
         let state = self.state();
         if !has_objects(&state, name) {
             return Err(Error::NoStack(name.to_owned()));
@@ -33,7 +33,8 @@ impl ControlApi {
         let outcomes = PresentOutcomes::new(&state, self.system.now());
         let present = entry_with(&state, &state, name, Some(&outcomes));
         for entry in history::entries(earlier, present) {
-            views.push(self.deployment_view(&entry, store::decode_changes(&entry.deployment)));
+            let changes = store::decode_changes(&entry.deployment);
+            views.push(self.deployment_view(Some(name), &entry, changes));
         }
         let trials = stack_services(&state, name).filter_map(|service| {
             Some(format!("{} {}", service.spec.name, service.trial_position()?))

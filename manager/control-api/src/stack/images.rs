@@ -16,6 +16,9 @@ use crate::{ControlApi, Error, ImageOptions, ImageSource, ObjectProblem};
 /// Maximum number of concurrent requests to registries.
 pub(super) const REQUESTS_MAX: usize = 16;
 
+/// The images that need no lookup, by the names of their services. Each is that of another service.
+pub(super) type GivenImages = BTreeMap<String, Arc<TaskSpec>>;
+
 /// The resolved images of a stack. `choices` has the order of the services.
 pub(super) struct ResolvedImages {
     pub(super) choices: Vec<ImageChoice>,
@@ -73,7 +76,11 @@ impl DeployStack {
 impl ControlApi {
     /// Determines the images of all services. Services share a lookup if they request the same
     /// image and have the same one now, which a failed lookup keeps.
-    pub(super) async fn resolve_images(&self, request: &DeployStack) -> ResolvedImages {
+    pub(super) async fn resolve_images(
+        &self,
+        request: &DeployStack,
+        given: &GivenImages,
+    ) -> ResolvedImages {
         let state = self.state();
         let services = &request.spec.services;
         let image_of = |spec: &ServiceSpec| {
@@ -93,7 +100,9 @@ impl ControlApi {
         let is_kept = |spec: &ServiceSpec| {
             let needs_lookup = request.images == ResolveImages::Always
                 && !request.kept_images.contains(&spec.name);
-            (!needs_lookup && is_unchanged(spec)) || with_build(spec).is_some()
+            (!needs_lookup && is_unchanged(spec))
+                || with_build(spec).is_some()
+                || given.contains_key(&spec.name)
         };
         let unresolved: BTreeMap<_, _> = services
             .iter()
@@ -118,9 +127,8 @@ impl ControlApi {
             // If the service were removed now, `Stored` would leave a deployer's image unchecked.
             let stored = state.service_by_name(&spec.name).filter(|_| self.deployer.is_some());
             let source = with_build(spec).or(stored.map(AsRef::as_ref));
-            let mut choice = source.map_or(ImageChoice::Stored, |source| {
-                ImageChoice::Resolved(source.spec.task.clone())
-            });
+            let task = given.get(&spec.name).or(source.map(|source| &source.spec.task));
+            let mut choice = task.cloned().map_or(ImageChoice::Stored, ImageChoice::Resolved);
             match answer {
                 None => {}
                 Some(Ok((task, warning))) => {

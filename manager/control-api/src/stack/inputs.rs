@@ -12,7 +12,7 @@ use types::stack::{STACK_LABEL, StackContent};
 use types::{NetworkSpec, NodeId, ServiceSpec};
 
 use super::draft::{Positions, positions_of};
-use super::images::ImageChoice;
+use super::images::{GivenImages, ImageChoice};
 use super::{DeployStack, ResolveImages};
 use crate::content::Vault;
 use crate::service::dependencies::check_cycle;
@@ -65,7 +65,11 @@ impl Inputs {
     }
 
     /// Labels all objects of a request with the stack, resolves its images and decrypts its data.
-    pub(super) async fn read(api: &ControlApi, mut request: DeployStack) -> Result<Self, Error> {
+    pub(super) async fn read(
+        api: &ControlApi,
+        mut request: DeployStack,
+        given: &GivenImages,
+    ) -> Result<Self, Error> {
         let stack = &mut request.spec;
         if stack.name.trim().is_empty() {
             return Err(Invalid::new("Name", "a stack needs a name").into());
@@ -79,7 +83,7 @@ impl Inputs {
             labels.insert(STACK_LABEL.to_owned(), stack.name.clone());
         }
         let positions = unique_positions(&request)?;
-        let images = api.resolve_images(&request).await;
+        let images = api.resolve_images(&request, given).await;
         let vault = api.vault_for(&request).await?;
         let specs = std::mem::take(&mut request.spec.services);
         let mut services = vec![];

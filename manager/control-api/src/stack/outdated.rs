@@ -89,11 +89,12 @@ impl ControlApi {
             return Err(Error::NoStack(stack.clone()));
         }
         services.retain(|service| !request.kept_images.contains(&service.spec.name));
-        // Services with the same tag share a lookup, so they get the same image.
-        let mut users: BTreeMap<String, (Reference, Vec<&Arc<Service>>)> = BTreeMap::new();
+        // Services with the same tag and image share a lookup, so they get the same image.
+        let mut users: BTreeMap<_, (Reference, Vec<&Arc<Service>>)> = BTreeMap::new();
         for service in services {
             if let Some(tag) = followed_tag(&state, stack, &service.spec) {
-                users.entry(tag.to_string()).or_insert((tag, vec![])).1.push(service);
+                let key = (tag.to_string(), digest_of(&service.spec.task));
+                users.entry(key).or_insert((tag, vec![])).1.push(service);
             }
         }
         let mut lookups = vec![];

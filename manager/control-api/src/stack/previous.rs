@@ -3,7 +3,7 @@
 use store::{Action, Kind, Object};
 use types::deployment::Deployment;
 use types::stack::{ServiceCredentials, Stack, StackObjects};
-use types::{Meta, Service, ServiceSpec, StackId};
+use types::{Service, ServiceSpec};
 
 use super::draft::{Draft, stack_objects};
 use super::stopped::is_stopped;
@@ -117,19 +117,10 @@ impl Draft<'_> {
     fn removed_contents_fit(&self, deployment: &Deployment, objects: &StackObjects) -> bool {
         let secrets = objects.secrets.iter().flat_map(|secret| &secret.versions);
         let configs = objects.configs.iter().flat_map(|config| &config.versions);
-        // The record is only measured, so its ID does not matter.
         let record = || Stack {
-            id: StackId::MAX,
-            meta: Meta::default(),
-            name: self.stack.clone(),
             previous: Some(objects.clone()),
-            leaving: self.leaving_networks.clone(),
             deployment: Some(deployment.clone()),
-            is_firewalled: true,
-            sources: self.sources(),
-            home: self.home(),
-            builds: self.api.builds_to_store(&self.state, &self.stack, &self.new_builds),
-            notes: self.notes.clone(),
+            ..self.record()
         };
         let has_no_data = secrets.chain(configs).all(|version| version.data.is_empty());
         has_no_data || fits_in_transaction(&[Action::Create(record().into())])

@@ -35,7 +35,8 @@ impl SavingRequest {
             return Ok(());
         }
         draft.saving = Some(Saving { is_release: true, copies: vec![] });
-        let Some(plan) = plan(draft) else { return Ok(()) };
+        let is_masked = draft.environment.unmasked.is_none();
+        let Some(plan) = plan(draft).filter(|_| is_masked) else { return Ok(()) };
         let earlier = self.saved.as_ref().and_then(|saved| saved.plan.as_ref());
         if dry_run || earlier.map_or(self.stops, |earlier| !plan.is_met_by(earlier)) {
             draft.changes.saving = Some(plan);
@@ -99,7 +100,7 @@ fn has_new_image(before: &State, new: &Service) -> bool {
         || before.service(new.id).is_none_or(|old| old.spec.task.container.image != container.image)
 }
 
-fn commands(state: &State, stack: &str) -> Vec<SaveCommand> {
+pub(super) fn commands(state: &State, stack: &str) -> Vec<SaveCommand> {
     let mut commands = vec![];
     for service in stack_services(state, stack) {
         let label = service.spec.labels.get(BACKUP_COMMAND);

@@ -27,9 +27,16 @@ struct Member<'d> {
 }
 
 /// Lets each changed service wait for its dependencies, and repeats the migrations that have failed.
+/// The job that masks copies only takes part while there is one to mask.
 pub(super) fn queue(draft: &mut Draft<'_>) {
     let now = draft.now;
     revise(draft, |member, warnings| {
+        let planned = member.planned;
+        if planned.spec.masks_copies() && !member.state.is_unmasked(&planned.spec) {
+            let is_kept = member.stored.is_some_and(|stored| stored.spec == planned.spec);
+            let last_run = member.stored.unwrap_or(planned).job_status;
+            return (!is_kept).then(|| planned.clone().skipped(last_run));
+        }
         let service = queued(member, now)?;
         warnings.extend(migration::withdrawal_warning(member.state, &service));
         if member.state.has_earlier_run(&service) {
@@ -122,7 +129,9 @@ fn queued(member: &Member<'_>, now: Timestamp) -> Option<Service> {
 /// Whether the present run of a migration is of no use for this deployment.
 fn needs_another_run(member: &Member<'_>) -> bool {
     let Member { stored: Some(stored), planned, before, state, .. } = member else { return false };
-    if state.has_failed_run(planned) || state.keeps_failing(planned) {
+    // The return of a failed release has skipped a migration that the copied data needs.
+    let misses_copy = stored.stage() == Stage::Skipped && state.is_unmasked(&planned.spec);
+    if misses_copy || state.has_failed_run(planned) || state.keeps_failing(planned) {
         return true;
     }
     if starts_tasks(member) {

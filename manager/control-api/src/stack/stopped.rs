@@ -1,4 +1,4 @@
-//! Stacks that are stopped while their data returns.
+//! Stacks that are stopped while their data returns, or [closed](store::masking) after a copy.
 
 use store::State;
 
@@ -19,4 +19,12 @@ pub(super) fn check_not_stopped(state: &State, name: &str) -> Result<(), Error> 
         "stack {name} is stopped for a return of its data: wait for that with `swarmctl rollback \
          --data {name}`"
     )))
+}
+
+/// Only a deployment with a job can open a closed stack. A rollback runs none.
+pub(super) fn closed_error(stack: &str, source: &str) -> Error {
+    Error::Precondition(format!(
+        "stack {stack} is closed with the unmasked data of {source}: deploy it with a working job in \
+         x-swarm.after-copy, or run `swarmctl stack rm --volumes {stack}`"
+    ))
 }

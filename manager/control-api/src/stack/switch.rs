@@ -10,7 +10,7 @@ use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::Stage;
 
 use super::draft::Draft;
-use super::stopped::check_not_stopped;
+use super::stopped::{check_not_stopped, closed_error};
 use crate::service::stack_services;
 use crate::{ControlApi, Error, Invalid, migration};
 
@@ -119,9 +119,16 @@ pub(super) fn is_turned_off(state: &State, stack: &str) -> bool {
     services.peek().is_some() && services.all(|service| service.is_turned_off)
 }
 
-/// Refuses a deployment in which a new version would start without a service that it requires.
+/// Refuses a deployment in which a new version would start without a service that it requires, or
+/// after which no job could open the stack.
 pub(super) fn check_sequence(draft: &Draft<'_>) -> Result<(), Error> {
     let stack = &draft.stack;
+    if let Some(source) = &draft.environment.unmasked
+        && draft.problems.is_empty()
+        && draft.state.masking_services(stack).is_empty()
+    {
+        return Err(closed_error(stack, source));
+    }
     // Only the actions have the places of the services in the sequence.
     let written = draft.actions.iter().filter_map(|action| match action {
         Action::Create(object) | Action::Update(object) => object.as_service(),

@@ -25,7 +25,7 @@ use types::{Service, ServiceSpec};
 
 use super::ancestry;
 use super::history::present_entry;
-use super::stopped::is_stopped;
+use super::stopped::{closed_error, is_stopped};
 use crate::plan::fields::REPLICAS_FIELD;
 use crate::service::stack_services;
 use crate::{ControlApi, Error, history};
@@ -76,6 +76,9 @@ pub(super) fn select(
     goal: RollbackGoal,
 ) -> Result<Option<Target>, Error> {
     let Some(stack) = state.stack_by_name(name) else { return Ok(None) };
+    if let Some(source) = &stack.environment.unmasked {
+        return Err(closed_error(name, source));
+    }
     let entries = state.history(ObjectId::Stack(stack.id));
     // A stored stack can lack a deployment. The default has the number 0, which matches no entry.
     let present = stack.deployment.clone().unwrap_or_default();

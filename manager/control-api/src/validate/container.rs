@@ -8,7 +8,8 @@ use types::container_spec::{DnsConfig, HostAlias, Ulimit, Variable};
 use super::options::check_runtime_options;
 use super::text::{self, domain_name};
 use super::{
-    Checked, Invalid, check_each, healthcheck, hostname, labels, mounts, references, user, valid,
+    Checked, Invalid, check_count, check_each, healthcheck, hostname, labels, mounts, references,
+    user, valid,
 };
 
 /// Maximum number of DNS servers. The C library ignores further ones, as does the DNS server of
@@ -61,17 +62,12 @@ fn check_groups(groups: &[String]) -> Checked {
 }
 
 fn check_dns(dns: &DnsConfig) -> Checked {
-    if dns.nameservers.len() > NAMESERVERS_MAX {
-        let count = dns.nameservers.len();
-        let problem = format!("{count} servers exceed the limit of {NAMESERVERS_MAX}");
-        return Err(Invalid::new("ContainerSpec.DNSConfig.Nameservers", problem));
-    }
+    let field = "ContainerSpec.DNSConfig.Nameservers";
+    check_count(field, dns.nameservers.len(), "servers", NAMESERVERS_MAX)?;
     for (index, server) in dns.nameservers.iter().enumerate() {
         if server.is_unspecified() || server.is_multicast() {
-            return Err(Invalid::new(
-                format!("ContainerSpec.DNSConfig.Nameservers[{index}]"),
-                format!("{server} is not a valid DNS server: use a unicast address"),
-            ));
+            let problem = format!("{server} is not a valid DNS server: use a unicast address");
+            return Err(Invalid::new(format!("{field}[{index}]"), problem));
         }
     }
     for (index, domain) in dns.search.iter().enumerate() {

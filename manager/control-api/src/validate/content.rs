@@ -8,9 +8,6 @@ use types::{ConfigSpec, ContainerSpec, SecretSpec};
 
 use super::{Checked, Invalid, labels, text};
 
-/// Maximum length of a name, as in Docker.
-const NAME_LEN_MAX: usize = 64;
-
 /// Maximum file mode. Set-ID and sticky bits have no effect on these files.
 const MODE_MAX: u32 = 0o777;
 
@@ -46,21 +43,9 @@ pub fn data_size(size: usize, max: usize) -> Checked {
     Err(Invalid::new("Data", problem))
 }
 
-/// Validates the name of a secret or config: at most 64 letters, digits, `-`, `_` and `.`, with a
-/// letter or digit at both ends.
+/// Validates the name of a secret or config.
 pub fn content_name(field: &str, name: &str) -> Checked {
-    let is_allowed = |symbol: char| symbol.is_ascii_alphanumeric() || "-_.".contains(symbol);
-    if name.len() <= NAME_LEN_MAX
-        && name.chars().all(is_allowed)
-        && text::has_alphanumeric_ends(name)
-    {
-        return Ok(());
-    }
-    let problem = format!(
-        "{name:?} is not a valid name: only {NAME_LEN_MAX} [a-zA-Z0-9-_.] characters are allowed, \
-         with a letter or digit at both ends"
-    );
-    Err(Invalid::new(field, problem))
+    types::secret::check_name(name).map_err(|problem| Invalid::new(field, problem))
 }
 
 /// Validates the references of a container to secrets and configs: each target must be valid and

@@ -13,7 +13,7 @@ use types::{ServiceSpec, TaskSpec};
 
 use super::network::check_interface;
 use super::text::alias as check_alias;
-use super::{Checked, Invalid, valid};
+use super::{Checked, Invalid, check_count, valid};
 
 /// Maximum number of published ports per service. Each port needs a rule on every node.
 const PORTS_MAX: usize = 1024;
@@ -64,10 +64,7 @@ fn check_no_network_sysctls(spec: &TaskSpec) -> Checked {
 }
 
 fn check_ports(spec: &EndpointSpec) -> Checked {
-    if spec.ports.len() > PORTS_MAX {
-        let problem = format!("{} ports exceed the limit of {PORTS_MAX}", spec.ports.len());
-        return Err(Invalid::new("EndpointSpec.Ports", problem));
-    }
+    check_count("EndpointSpec.Ports", spec.ports.len(), "ports", PORTS_MAX)?;
     if spec.mode == EndpointMode::Dnsrr && spec.affinity != Affinity::None {
         return Err(Invalid::new(
             "EndpointSpec.Affinity",
@@ -130,10 +127,7 @@ fn check_port(field: &str, port: &PublishedPort) -> Checked {
 }
 
 fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
-    if networks.len() > NETWORKS_MAX {
-        let problem = format!("{} networks exceed the limit of {NETWORKS_MAX}", networks.len());
-        return Err(Invalid::new("Networks", problem));
-    }
+    check_count("Networks", networks.len(), "networks", NETWORKS_MAX)?;
     for (index, network) in networks.iter().enumerate() {
         let field = format!("Networks[{index}]");
         let is_unset = network.target == NetworkTarget::default();
@@ -156,12 +150,7 @@ fn check_networks(networks: &[NetworkAttachmentSpec]) -> Checked {
             let problem = format!("network {} is listed twice", network.target);
             return Err(Invalid::new(format!("{field}.Target"), problem));
         }
-        if network.aliases.len() > ALIASES_MAX {
-            return Err(Invalid::new(
-                format!("{field}.Aliases"),
-                format!("{} aliases exceed the limit of {ALIASES_MAX}", network.aliases.len()),
-            ));
-        }
+        check_count(&format!("{field}.Aliases"), network.aliases.len(), "aliases", ALIASES_MAX)?;
         for alias in &network.aliases {
             check_alias(&format!("{field}.Aliases"), alias)?;
         }

@@ -10,7 +10,7 @@ use types::network::{
 };
 use types::{Labels, NetworkSpec};
 
-use super::{Checked, Invalid, labels, name};
+use super::{Checked, Invalid, check_count, labels, name};
 
 /// Maximum number of subnets per network. Each subnet needs a VXLAN device and a bridge on every
 /// node.
@@ -220,10 +220,7 @@ pub(super) fn check_interface(field: &str, name: &str) -> Checked {
 }
 
 fn check_pools(spec: &NetworkSpec) -> Checked {
-    if spec.pools.len() > POOLS_MAX {
-        let problem = format!("{} subnets exceed the limit of {POOLS_MAX}", spec.pools.len());
-        return Err(Invalid::new("IPAMOptions.Configs", problem));
-    }
+    check_count("IPAMOptions.Configs", spec.pools.len(), "subnets", POOLS_MAX)?;
     for (index, pool) in spec.pools.iter().enumerate() {
         let field = format!("IPAMOptions.Configs[{index}]");
         check_subnet(&format!("{field}.Subnet"), pool.subnet)?;

@@ -27,7 +27,7 @@ pub(super) fn check_placeholders(spec: &ServiceSpec) -> Checked {
             // The result must also be a valid hostname.
             "ContainerSpec.Hostname" => valid(&field, task::hostname(&sample, node))?,
             // A log tag can also use the placeholders of Docker's log drivers.
-            "LogDriver.Options.tag" => valid(&field, task::tag(text, &sample, node))?,
+            "LogDriver.Options.tag" => valid(&field, task::tag(text, &sample, node, "sha256:0"))?,
             _ => valid(&field, task::expand(text, &sample, node))?,
         };
     }

@@ -5,7 +5,7 @@ use ipnet::IpNet;
 use types::cluster::ClusterNetworkSpec;
 use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT};
 
-use super::{Checked, Invalid, network};
+use super::{Checked, Invalid, check_count, network};
 
 /// Valid data path ports. Excludes privileged and ephemeral ports.
 const DATA_PATH_PORTS: std::ops::RangeInclusive<u16> = 1024..=49_151;
@@ -45,10 +45,7 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
         return Err(Invalid::new("DataPathPort", problem));
     }
     wireguard_port(spec)?;
-    if spec.pools.len() > POOLS_MAX {
-        let problem = format!("{} pools exceed the limit of {POOLS_MAX}", spec.pools.len());
-        return Err(Invalid::new(POOLS_FIELD, problem));
-    }
+    check_count(POOLS_FIELD, spec.pools.len(), "pools", POOLS_MAX)?;
     for (index, pool) in spec.pools.iter().enumerate() {
         let base = pool.base;
         network::check_subnet(POOLS_FIELD, base)?;

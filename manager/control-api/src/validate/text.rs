@@ -37,7 +37,7 @@ fn is_label_symbol(symbol: char) -> bool {
     symbol.is_ascii_alphanumeric() || matches!(symbol, '-' | '_')
 }
 
-pub(super) fn has_alphanumeric_ends(text: &str) -> bool {
+fn has_alphanumeric_ends(text: &str) -> bool {
     let is_alphanumeric = |symbol: char| symbol.is_ascii_alphanumeric();
     text.starts_with(is_alphanumeric) && text.ends_with(is_alphanumeric)
 }

@@ -255,7 +255,8 @@ pub(super) fn service_endpoint(
         return None;
     }
     // Routes and published ports lead through the ingress network, and are useless without it.
-    let is_on_ingress = virtual_ips.iter().any(|vip| is_ingress(state, vip.network));
+    let is_on_ingress = virtual_ips.iter().any(|vip| is_ingress(state, vip.network))
+        && !state.is_unmasked(&service.spec);
     let mesh_ports = endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     Some(ServiceEndpoint {
         service: id,

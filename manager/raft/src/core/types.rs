@@ -24,34 +24,16 @@ pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
 /// The data of an entry that the application has proposed. Clones share the bytes. openraft logs
 /// these values, which can contain secrets, so only their length is formatted.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug, derive_more::Display,
+)]
+#[debug("{} bytes", _0.len())]
+#[display("{} bytes", _0.len())]
 pub(crate) struct Command(pub(crate) Bytes);
-
-impl std::fmt::Debug for Command {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
-
-impl std::fmt::Display for Command {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        std::fmt::Debug::fmt(self, f)
-    }
-}
 
 /// Result of applying an entry; empty for the blank and membership entries of openraft. Like a
 /// [`Command`], it is formatted as its length.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, derive_more::Debug, derive_more::Display)]
+#[debug("{} bytes", _0.len())]
+#[display("{} bytes", _0.len())]
 pub(crate) struct Response(pub(crate) Vec<u8>);
-
-impl std::fmt::Debug for Response {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
-
-impl std::fmt::Display for Response {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        std::fmt::Debug::fmt(self, f)
-    }
-}

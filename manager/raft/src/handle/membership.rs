@@ -105,11 +105,8 @@ impl Inner {
         let timeout_ms = self.options.health_check_ms + self.options.catch_up_timeout_ms;
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         loop {
-            let result = match self.leader_or_wait().await? {
+            let result = match self.leader_or_wait(delivery).await? {
                 Leader::Me => self.add_as_leader(id, addr, deadline).await,
-                Leader::Other { .. } if delivery == Delivery::Forwarded => {
-                    return Err(Error::NoLeader);
-                }
                 Leader::Other { addr: leader } => {
                     self.request_addition(&leader, id, addr, Delivery::Forwarded).await
                 }
@@ -124,11 +121,8 @@ impl Inner {
     pub(crate) async fn remove_member(&self, id: u64, delivery: Delivery) -> Result<(), Error> {
         let deadline = Instant::now() + Duration::from_millis(self.options.proposal_timeout_ms);
         loop {
-            let result = match self.leader_or_wait().await? {
+            let result = match self.leader_or_wait(delivery).await? {
                 Leader::Me => self.remove_as_leader(id, deadline).await,
-                Leader::Other { .. } if delivery == Delivery::Forwarded => {
-                    return Err(Error::NoLeader);
-                }
                 Leader::Other { addr } => self.forward_remove(&addr, id).await,
             };
             if !should_repeat(&result, deadline) {
@@ -307,8 +301,9 @@ impl Inner {
         });
     }
 
-    /// Returns the leader, and waits for an election if there is none.
-    async fn leader_or_wait(&self) -> Result<Leader, Error> {
+    /// Returns the leader, and waits for an election if there is none. A request is forwarded
+    /// only once.
+    async fn leader_or_wait(&self, delivery: Delivery) -> Result<Leader, Error> {
         self.check_running()?;
         let time_limit = Duration::from_millis(self.options.leader_wait_ms);
         self.wait_status(time_limit, |status| status.leader.is_some()).await;
@@ -317,10 +312,8 @@ impl Inner {
         if status.is_leader {
             return Ok(Leader::Me);
         }
-        match status.leader_addr() {
-            Some(addr) => Ok(Leader::Other { addr: addr.to_owned() }),
-            None => Err(Error::NoLeader),
-        }
+        let addr = status.leader_addr().filter(|_| delivery == Delivery::Direct);
+        Ok(Leader::Other { addr: addr.ok_or(Error::NoLeader)?.to_owned() })
     }
 
     /// Requests that the member at `remote` adds member `id`, which is reachable at `addr`. Changes

@@ -18,19 +18,14 @@ const TAG_BYTES: usize = 16;
 const KEY_BYTES: usize = 32;
 
 /// The key that encrypts log and snapshots. Wiped when dropped and never printed.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("DataKey(..)")]
 pub struct DataKey(Zeroizing<[u8; KEY_BYTES]>);
 
 impl DataKey {
     #[must_use]
     pub fn new(bytes: [u8; KEY_BYTES]) -> Self {
         Self(Zeroizing::new(bytes))
-    }
-}
-
-impl std::fmt::Debug for DataKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("DataKey(..)")
     }
 }
 

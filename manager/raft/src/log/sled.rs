@@ -63,11 +63,7 @@ impl SledLog {
         };
         let db = opened.map_err(|error| match error {
             sled::Error::Io(source) => failed_to("open log in", dir)(source).into(),
-            other => Error::Corrupt {
-                dir: dir.to_owned(),
-                record: "log".to_owned(),
-                reason: other.to_string(),
-            },
+            other => Error::corrupt_log(dir, other.to_string()),
         })?;
         restrict_files(dir).map_err(failed_to("restrict files of", dir))?;
         let path = dir.join("db");

@@ -62,14 +62,11 @@ impl Tail {
         let written = read(&file).unwrap_or_default();
         let end = End::of(recovered);
         if end.index < written.index || end.term < written.term {
-            return Err(Error::Corrupt {
-                dir: dir.to_owned(),
-                record: "log".to_owned(),
-                reason: format!(
-                    "it ends at entry {} instead of {}, or has lost a vote",
-                    end.index, written.index
-                ),
-            });
+            let reason = format!(
+                "it ends at entry {} instead of {}, or has lost a vote",
+                end.index, written.index
+            );
+            return Err(Error::corrupt_log(dir, reason));
         }
         Ok(Self { file, written })
     }

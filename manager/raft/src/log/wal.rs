@@ -396,7 +396,7 @@ impl Writer {
     }
 }
 
-fn deletions(entries: &BTreeMap<u64, u16>) -> impl Iterator<Item = Op> {
+pub(crate) fn deletions(entries: &BTreeMap<u64, u16>) -> impl Iterator<Item = Op> {
     entries.iter().flat_map(|(index, parts)| {
         (0..*parts).map(|part| Op::Delete(record::entry_name(*index, part)))
     })

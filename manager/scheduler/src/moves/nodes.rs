@@ -5,11 +5,33 @@ use std::collections::BTreeSet;
 use store::State;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
-use types::{Node, NodeId, TaskId};
+use types::{Node, NodeId, TaskId, Timestamp};
 use volumes::{hostname, name_on, named_volumes};
 
 /// Maximum length of the error of a node, in bytes.
 const ERROR_BYTES_MAX: usize = 500;
+
+/// A move in its first phase.
+pub(super) fn new_move(
+    id: u64,
+    volumes: BTreeSet<String>,
+    from: NodeId,
+    to: NodeId,
+    now: Timestamp,
+) -> VolumeMove {
+    VolumeMove {
+        id,
+        volumes,
+        from,
+        to,
+        phase: MovePhase::Copying,
+        pending: [from, to].into(),
+        tasks: BTreeSet::new(),
+        error: String::new(),
+        changed_at: now,
+        restore: None,
+    }
+}
 
 pub(super) fn cancel(moving: &mut VolumeMove, mut error: String) {
     error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));

@@ -122,7 +122,7 @@ impl Planner for VolumeMover {
                 paths::follow_switch(state, moving, &mut records);
             }
             let runs = due.into_iter().filter_map(|name| migrations::queue(state, name, now));
-            let services = runs.chain(returns::start(state, &switched));
+            let services = runs.chain(returns::start(state, &switched, now));
             let stacks = records.into_iter().map(|record| Action::Update(record.into()));
             plan.transactions
                 .push(services.chain(stacks).chain([Action::Update(cluster.into())]).collect());

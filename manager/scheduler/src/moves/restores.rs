@@ -22,7 +22,9 @@ use volumes::{Bond, Volumes, fixed_name, hostname, saved_mounts};
 
 use super::applications::Application;
 use super::migrations;
-use super::nodes::{connected_node, step_of, tasks_with_volumes, working_target};
+use super::nodes::{
+    connected_node, new_move, report_of, step_of, tasks_with_volumes, working_target,
+};
 use super::paths::{self, Holder, Paths, node_of_neighbors, path_users};
 use super::start::{Bundle, best_target, check_room};
 use crate::backups::{is_ready, latest_task};
@@ -114,17 +116,11 @@ pub fn plan_restore(
         replay: request.replay.filter(is_wanted),
         ..Restore::default()
     };
+    let from = source.filter(|_| kind != RestoreKind::Copy).unwrap_or(target);
     let moving = VolumeMove {
-        id,
-        volumes: names,
-        from: source.filter(|_| kind != RestoreKind::Copy).unwrap_or(target),
-        to: target,
-        phase: MovePhase::Copying,
         pending: [target].into(),
-        tasks: BTreeSet::new(),
-        error: String::new(),
-        changed_at: now,
         restore: Some(restore),
+        ..new_move(id, names, from, target, now)
     };
     paths::check(state, &moving).map(|()| moving)
 }
@@ -317,8 +313,7 @@ pub(super) fn advance(
     if target.status.state != NodeState::Ready || step_of(target, moving.id) != MoveStep::Verified {
         return Ok(());
     }
-    let mut reports = target.description.iter().flat_map(|own| &own.volume_moves);
-    let report = reports.find(|report| report.id == moving.id).cloned().unwrap_or_default();
+    let report = report_of(target, moving.id).cloned().unwrap_or_default();
     let replay = restore.replay.map(|replay| Replay { reached: report.last_commit, ..replay });
     moving.restore = Some(Restore { replay, ..restore.clone() });
     if restore.kind == RestoreKind::Copy {

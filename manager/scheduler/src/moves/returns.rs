@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use store::{Action, State};
-use types::deployment::ReturnOrder;
+use types::deployment::{ReturnOrder, Stage};
 use types::node::NodeState;
 use types::stack::STACK_LABEL;
 use types::volume_move::{MovePhase, MoveStep, VolumeMove};
@@ -138,10 +139,21 @@ fn may_run(state: &State, task: &Task) -> bool {
 }
 
 /// Starts the services of the stacks whose moves switch. Their tasks wait for the nodes.
-pub(super) fn start(state: &State, switched: &[VolumeMove]) -> Vec<Action> {
+pub(super) fn start(state: &State, switched: &[VolumeMove], now: Timestamp) -> Vec<Action> {
     let orders = switched.iter().filter_map(VolumeMove::return_order);
-    let stacks: BTreeSet<&String> = orders.map(|order| &order.stack).collect();
-    let services = stacks.into_iter().flat_map(|stack| state.services_of_stack(stack));
-    let stopped = services.filter(|service| service.is_stopped);
-    stopped.map(|service| Action::Update(Service::clone(service).started().into())).collect()
+    let mut actions = vec![];
+    for order in orders.unique_by(|order| &order.stack) {
+        for stopped in state.services_of_stack(&order.stack).filter(|service| service.is_stopped) {
+            let mut service = Service::clone(stopped).started();
+            // The data of another stack can have an earlier schema, so all migrations run again.
+            if order.source.is_some() && service.spec.schedule.is_none() {
+                if service.is_migration() {
+                    service = service.repeated(now);
+                }
+                service = service.queued(Stage::Waiting, state.moment(now));
+            }
+            actions.push(Action::Update(service.into()));
+        }
+    }
+    actions
 }

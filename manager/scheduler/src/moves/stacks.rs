@@ -15,6 +15,7 @@ use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, Service, Stack, Task, Timestamp};
 use volumes::{Volumes, hostname, is_data_bind, runs_on_one_node};
 
+use super::nodes::new_move;
 use super::start::{Bundle, best_target, check_can_move_volumes, check_room, volumes_of};
 use crate::stops::awaits_migration;
 
@@ -130,18 +131,7 @@ impl<'s> StackMove<'s> {
         bundle.add_stack(&self.members);
         best_target(state, &bundle, Some(to))?;
         check_room(state)?;
-        let mut moving = VolumeMove {
-            id,
-            volumes: bundle.volumes,
-            from,
-            to,
-            phase: MovePhase::Copying,
-            pending: [from, to].into(),
-            tasks: BTreeSet::new(),
-            error: String::new(),
-            changed_at: now,
-            restore: None,
-        };
+        let mut moving = new_move(id, bundle.volumes, from, to, now);
         if moving.volumes.is_empty() {
             moving.phase = MovePhase::Switched;
             moving.pending.clear();

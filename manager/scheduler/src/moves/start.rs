@@ -18,6 +18,7 @@ use volumes::{
     name_on, named_volumes, runs_on_one_node,
 };
 
+use super::nodes::new_move;
 use crate::filter::{RejectionCounts, Requirements};
 use crate::load::{Loads, PlannedNode};
 use crate::sets::Occupancy;
@@ -81,18 +82,7 @@ pub fn plan_move(
     }
     let to = best_target(state, &bundle, request.to).map_err(cannot_move)?;
     check_room(state)?;
-    Ok(VolumeMove {
-        id,
-        volumes: bundle.volumes,
-        from: source.id,
-        to,
-        phase: MovePhase::Copying,
-        pending: [source.id, to].into(),
-        tasks: BTreeSet::new(),
-        error: String::new(),
-        changed_at: now,
-        restore: None,
-    })
+    Ok(new_move(id, bundle.volumes, source.id, to, now))
 }
 
 /// Fails if no further move can be stored.

@@ -75,8 +75,7 @@ pub(super) struct Projection<'s> {
 
 impl<'s> Projection<'s> {
     pub(super) fn new(state: &'s State) -> Self {
-        let mut this = Self { state, loads: Loads::default(), arrivals: HashMap::new() };
-        state.tasks().for_each(|task| this.loads.add(task));
+        let mut this = Self { state, loads: Loads::of(state.tasks()), arrivals: HashMap::new() };
         for service in state.services() {
             for task_move in &service.rebalancing.moves {
                 let in_slot = state.tasks_in_slot(service.id, task_move.slot);

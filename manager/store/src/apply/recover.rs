@@ -6,7 +6,7 @@ use types::node::ManagerStatus;
 use types::{Node, NodeId, NodeRole};
 
 use super::{Checked, Draft};
-use crate::{Kind, Object, ObjectId, RefusalReason};
+use crate::{Kind, ObjectId, RefusalReason};
 
 impl Draft {
     /// Makes `survivor` the only manager, with the Raft ID and the address in `member`.
@@ -41,13 +41,9 @@ impl Draft {
                 node.certificate.renew_now = true;
                 access.demoted.insert(node.id, self.now);
             }
-            node.meta.version = self.version;
-            node.meta.updated_at = self.now;
-            self.put(Object::from(node));
+            self.put_updated(node);
         }
-        cluster.meta.version = self.version;
-        cluster.meta.updated_at = self.now;
-        self.put(Object::from(cluster));
+        self.put_updated(cluster);
         Ok(())
     }
 }

@@ -3,7 +3,6 @@
 use proto::objects::DeploymentOutcome;
 use proto::store as wire;
 use types::deployment::Deployment;
-use types::{ServiceId, StackId};
 
 use crate::earlier::Earlier;
 use crate::{Kind, ObjectId, State};
@@ -27,13 +26,10 @@ fn encode_deployment(earlier: &Earlier) -> wire::EarlierDeployment {
 
 /// Adds a history to the state. Returns `None` if it is invalid.
 pub(super) fn decode_history(state: &mut State, message: wire::History) -> Option<()> {
-    let id = if message.is_stack {
-        ObjectId::Stack(message.id.parse::<StackId>().ok()?)
-    } else {
-        ObjectId::Service(message.id.parse::<ServiceId>().ok()?)
-    };
+    let kind = if message.is_stack { Kind::Stack } else { Kind::Service };
+    let id = ObjectId::parse(kind, &message.id).ok()?;
     let history: Option<Vec<Earlier>> =
-        message.deployments.into_iter().map(|entry| decode_deployment(entry, id.kind())).collect();
+        message.deployments.into_iter().map(|entry| decode_deployment(entry, kind)).collect();
     state.histories.insert(id, history?.into());
     Some(())
 }

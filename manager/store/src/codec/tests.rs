@@ -32,12 +32,18 @@ fn node() -> Node {
     }
 }
 
-fn stack() -> types::Stack {
+pub(crate) fn stack() -> types::Stack {
     types::Stack {
         id: types::StackId::from_number(4),
         meta: types::Meta::default(),
         name: "shop".into(),
         is_firewalled: true,
+        environment: types::stack::Environment {
+            unmasked: Some("shop".to_owned()),
+            masking_digest: Some("sha256:1".to_owned()),
+            lifetime: Some(std::time::Duration::from_hours(1)),
+            expires_at: Some(Timestamp(7)),
+        },
         home: types::stack::home::Home {
             node: Some(NodeId::from_number(9)),
             readers: [("shop_web".into(), NodeId::from_number(9))].into(),

@@ -114,3 +114,20 @@ fn the_oldest_tags_are_forgotten() {
     assert_eq!(state.image_tags.len(), TAGS_KEPT);
     assert!(!state.image_tags.contains_key(NAME));
 }
+
+#[test]
+fn bases_of_stacks_are_kept_unless_a_registry_has_them() {
+    use types::stack::builds::{BaseImage, BuildRecord};
+    for (events, expected) in [
+        ("1 builds a at 1, 2 builds b at 2", vec![format!("web@{}", digest("b"))]),
+        ("1 pulls a", vec![]),
+    ] {
+        let mut state = after(events);
+        assert!(state.base_images().is_empty());
+        let bases = vec![BaseImage { name: "web:1".to_owned(), ..BaseImage::default() }];
+        let builds = vec![BuildRecord { bases, ..BuildRecord::default() }];
+        let stack = types::Stack { builds, ..crate::codec::tests::stack() };
+        write(&mut state, stack.into(), 100);
+        assert_eq!(Vec::from_iter(state.base_images().iter().map(ToString::to_string)), expected);
+    }
+}

@@ -6,14 +6,16 @@ use std::task::{Context, Poll};
 use api_docker::AuditObject;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use prost::Message as _;
+use proto::daemon::{RemoveStackVolumesResponse, RestoreFromTrashResponse};
 use proto::{CONTAINER_KEY, NODE_KEY};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 use transport::authorize::{Authorize, Authorized, CallerIdentity, Origin, Policy};
-use types::EventKind;
+use types::{Event, EventKind, Timestamp};
 
-use super::Audit;
+use super::{Audit, OpenRequest};
 use crate::access::level;
 use crate::access::rpcs::{self, NameDecoder, Recording};
 use crate::router::peek;
@@ -86,7 +88,8 @@ where
         let audit = self.audit.clone();
         async move {
             let (head, body) = request.into_parts();
-            let (service, method) = short_name(head.uri.path()).split_once('/').unwrap_or_default();
+            let path = short_name(head.uri.path()).to_owned();
+            let (service, method) = path.split_once('/').unwrap_or_default();
             let (mut object, body) = match read_object(*kind, names.as_ref(), body).await {
                 Ok(found) => found,
                 Err(status) => return Ok(status.into_http()),
@@ -107,14 +110,35 @@ where
                 (None, None) => {}
             }
             let record = audit.record(&origin, method, object);
-            let response = inner.call(http::Request::from_parts(head, body)).await?;
+            let mut response = inner.call(http::Request::from_parts(head, body)).await?;
             let status = Status::from_header_map(response.headers());
+            // A response with a status in its headers has no message.
+            if status.is_none() && matches!(method, "RemoveOfStack" | "RestoreFromTrash") {
+                match add_volumes(&record, method, std::mem::take(response.body_mut())).await {
+                    Ok(body) => *response.body_mut() = body,
+                    Err(status) => return Ok(status.into_http()),
+                }
+            }
             let failure = status.filter(|status| status.code() != tonic::Code::Ok);
             record.finish(failure.as_ref().map(Status::message));
             Ok(response)
         }
         .boxed()
     }
+}
+
+/// Records the volumes that only the response names. Returns its unchanged body.
+async fn add_volumes(record: &OpenRequest, method: &str, body: Body) -> Result<Body, Status> {
+    let (message, body) = peek(body).await?;
+    let names = match method {
+        "RemoveOfStack" => RemoveStackVolumesResponse::decode(&*message).map(|done| done.removed),
+        _ => RestoreFromTrashResponse::decode(&*message).map(|done| vec![done.volume]),
+    };
+    for name in names.into_iter().flatten() {
+        let event = Event { time: Timestamp::now(), ..record.event.clone() };
+        record.audit.journal.report(event.with("volume", name));
+    }
+    Ok(body)
 }
 
 /// The origin of a request that comes directly from a user. A forwarded request was already

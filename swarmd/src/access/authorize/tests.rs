@@ -91,7 +91,8 @@ fn deployers_call_only_rpcs_that_confine_them() {
         ListServices ListTasks LoadAs Promote RemoveOfStack RemoveService RemoveStack \
         RollbackStack RunCommand RunJob Save ServiceLogs StageFiles UpdateService Wait \
         WatchService WatchStack AdvanceSave StopStack StartStack \
-        ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash StopAnyway";
+        ListBackups ListSnapshots RunBackup RollbackStackData ListTrash RestoreFromTrash StopAnyway \
+        GetCluster ListFailingRoutes Watch WatchRequests";
     assert_eq!(methods, expected.split(' ').collect());
 }
 

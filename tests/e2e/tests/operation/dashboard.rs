@@ -172,6 +172,7 @@ fn visit_every_page(start_browser: fn(&Lab) -> Option<Browser>) {
         ("stacks/shop", "shop_db.1"),
         ("stacks/shop/logs", "shop_db.1@n1"),
         ("stacks/shop/history", "+shop_web"),
+        ("stacks/shop/events", "deployment 1"),
         ("services", "shop.localhost"),
         ("services/shop_web", "of 128MiB"),
         ("services/shop_web/settings", MARKUP),
@@ -219,6 +220,10 @@ fn visit_every_page(start_browser: fn(&Lab) -> Option<Browser>) {
     // Elements such as `log` and `totals` are global variables of the page, by their IDs.
     browser.wait("log.children.length == 1 && log.innerText.includes('GET /whoami')").unwrap();
 
+    // No line contains the name of its service.
+    dashboard.open("stacks/shop/logs?q=shop_db").unwrap();
+    browser.wait("log.innerText.includes('ready') && !log.innerText.includes('shop_web')").unwrap();
+
     follow_faults(&mut lab, &browser, dashboard, &worker_page);
 }
 
@@ -234,8 +239,17 @@ fn follow_faults(lab: &mut Lab, browser: &Browser, dashboard: Dashboard<'_>, wor
     audit_page(browser, "crash-events", "times since");
     lab.node(0).run("service rm billing");
 
-    dashboard.open("").unwrap();
+    let flags = "--no-resolve-image --restart-condition none --constraint node.role==worker";
+    lab.node(0).run(&format!("service create -d --name mute {flags} busybox:1 /bin/busybox false"));
+    dashboard.open("services/mute").unwrap();
+    browser.wait_text("It has printed nothing.").unwrap();
     lab.node_mut(1).power_off();
+    dashboard.open("services/mute").unwrap();
+    browser.wait_text("This page is incomplete").unwrap();
+    audit_page(browser, "lost-logs", "The logs of node n2 are not available");
+    lab.node(0).run("service rm mute");
+
+    dashboard.open("").unwrap();
     let shows_loss = "document.querySelector('.down .tiles .bad') \
             && document.querySelectorAll('.tiles .good').length == 3";
     browser.wait(shows_loss).unwrap();
@@ -243,6 +257,7 @@ fn follow_faults(lab: &mut Lab, browser: &Browser, dashboard: Dashboard<'_>, wor
     assert_eq!(browser.evaluate("document.querySelectorAll('.finding .bad').length").unwrap(), 1);
     dashboard.open(worker_page).unwrap();
     audit_page(browser, "lost-node-page", "Down since");
+    browser.wait_text("that the machine is on").unwrap();
     dashboard.open("").unwrap();
     lab.node(0).stop_daemon(Signal::KILL).unwrap();
     check_page(browser, "lost-daemon", "The connection is lost");
@@ -286,7 +301,10 @@ fn use_each_action(start_browser: fn(&Lab) -> Option<Browser>) {
 
     let file = lab.dir().join("shop.yaml");
     std::fs::write(&file, STACK).unwrap();
-    manager.run(&format!("stack deploy --resolve-image never -c {} shop", file.display()));
+    manager.run(&format!(
+        "stack deploy --accept undone --resolve-image never -c {} shop",
+        file.display()
+    ));
     dashboard.open("stacks/shop").unwrap();
     act("stack-rollback", &[], MARKUP, ("stack history shop", "rollback to"));
     dashboard.open("nodes?q=10.0.0.3").unwrap();
@@ -299,6 +317,33 @@ fn use_each_action(start_browser: fn(&Lab) -> Option<Browser>) {
 
     act_on_jobs_and_contents(&browser, manager, &dashboard);
     change_settings(&browser, manager, &dashboard);
+
+    // Enter arrives before the plan for the number.
+    dashboard.open("services/shop_web").unwrap();
+    browser.click("[data-plan^='verb=scale&']").unwrap();
+    browser.enter("dialog [type=number]", "4\u{e007}").unwrap();
+    manager.wait_output(inspect, "\"Replicas\": 4");
+    drain_namesake(&lab, &browser, &dashboard);
+}
+
+/// Gives the worker the hostname of the manager, and drains it.
+fn drain_namesake(lab: &Lab, browser: &Browser, dashboard: &Dashboard<'_>) {
+    let manager = lab.node(0);
+    let worker = lab.node(1);
+    let id = manager.run("node inspect -f {{.ID}} n2").trim().to_owned();
+    worker.stop_daemon(Signal::TERM).unwrap();
+    run(worker.command("hostname").unwrap().arg("n1")).unwrap();
+    worker.start_daemon().unwrap();
+    let name = format!("n1 ({})", &id[..12]);
+    dashboard.open(&format!("nodes/{id}")).unwrap();
+    browser.wait_text(&name).unwrap();
+    open_plan(browser, ("drain", &[], &format!("node {name}: updated")));
+    browser.wait_text(&format!("Drain {name}")).unwrap();
+    assert!(!browser.text().unwrap().contains('`'));
+    browser.click("#confirm:enabled").unwrap();
+    browser.wait("!document.querySelector('dialog form')").unwrap();
+    dashboard.open("audit").unwrap();
+    browser.wait_text(&format!("of node {name} (active → drain)")).unwrap();
 }
 
 fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashboard<'_>) {
@@ -320,6 +365,8 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
     browser.click("[data-plan^='verb=config-create&']").unwrap();
     browser.enter("dialog [name=name]", "a-1").unwrap();
     browser.wait_text("config a-1 already exists").unwrap();
+    browser.enter("dialog [name=name]", "bad name!").unwrap();
+    browser.wait_text("\"bad name!\" is not a valid name").unwrap();
     // The page contains none of the contents entered above, which all have this letter.
     assert_eq!(browser.evaluate("document.body.innerHTML.includes('ü')").unwrap(), false);
 }
@@ -353,6 +400,9 @@ fn use_terminal(lab: &Lab, browser: &Browser) {
         .press("textarea", &format!("echo $((6 * 7))ü '{MARKUP}'; /bin/busybox stty size\n"))
         .unwrap();
     audit_page(browser, "terminal", &format!("42ü {MARKUP}"));
+    browser.wait_text("Ctrl+Shift+F").unwrap();
+    browser.press("textarea", "\u{e009}\u{e008}f").unwrap(); // WebDriver's codes of Ctrl and Shift.
+    browser.wait("document.activeElement.name == 'command'").unwrap();
     let audit = "events --since 1h --until 0s --filter type=audit --filter event=exec_start";
     assert!(
         manager.run(audit).contains("subject=/bin/busybox sh, type=container, user=client ada")
@@ -382,6 +432,52 @@ fn check_reader_cannot_act(lab: &Lab, browser: &Browser) {
     assert!(browser.evaluate(open).unwrap().to_string().contains("reader may not"));
     browser.open(&format!("{}terminal/shop_db.1", reader.base)).unwrap();
     browser.wait_text("A terminal needs the role operator").unwrap();
+    check_developer_sees_only_its_stacks(lab, browser);
+}
+
+fn check_developer_sees_only_its_stacks(lab: &Lab, browser: &Browser) {
+    let flags = "--label com.docker.stack.namespace=third --replicas 0 --no-resolve-image";
+    lab.node(0).run(&format!("service create -d --name third_web {flags} busybox:1"));
+    let role = "deployer --stack staging --read shop";
+    let developer = Dashboard::of_client(lab, browser, "eve", role).unwrap();
+    let node_page = format!("nodes/{}", lab.node(0).run("node inspect -f {{.ID}} n1").trim());
+    for (path, text) in [
+        ("", "n1"),
+        ("stacks", "shop"),
+        ("stacks/shop", "shop_db"),
+        ("stacks/shop/logs", "ready"),
+        ("stacks/shop/history", "shop_web"),
+        ("stacks/shop/events", "deployment 1"),
+        ("services", "shop_web"),
+        ("services/shop_web/settings", "NAME"),
+        ("services/shop_web/history", "History"),
+        ("jobs", "Jobs"),
+        ("routes", "shop.localhost"),
+        ("routes/shop.localhost", "Requests to"),
+        ("nodes", "n2"),
+        (&node_page, "Tasks"),
+        ("events", "shop_web"),
+        ("search?q=web", "shop_web"),
+        ("containers", "Containers"),
+        ("images", "Images"),
+        ("networks", "Networks"),
+        ("volumes", "Volumes"),
+        ("secrets", "Secrets"),
+        ("audit", "needs the role operator"),
+    ] {
+        developer.open(path).unwrap();
+        browser.wait_text(text).unwrap();
+        let page = browser.evaluate("document.body.textContent").unwrap().to_string();
+        // The label `note` has the same value as the variable, and labels are not hidden.
+        let values_max = usize::from(path.ends_with("settings"));
+        assert!(
+            path.ends_with("logs") || page.matches(MARKUP).count() <= values_max,
+            "{path}: {page}"
+        );
+        for hidden in ["third", "exec /bin/busybox sleep", "may not call"] {
+            assert!(!page.contains(hidden), "{path}: {page}");
+        }
+    }
 }
 
 #[test]

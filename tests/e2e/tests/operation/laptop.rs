@@ -76,6 +76,12 @@ impl Laptop {
         Finished::run(self.command(&self.swarmctl).args(words(line)), "")
     }
 
+    pub(super) fn try_run(&self, line: &str) -> anyhow::Result<String> {
+        let finished = self.finish(line);
+        anyhow::ensure!(finished.code == 0, "{line}: {}", finished.text());
+        Ok(finished.output)
+    }
+
     #[track_caller]
     pub(super) fn run(&self, line: &str) -> String {
         let finished = self.finish(line);

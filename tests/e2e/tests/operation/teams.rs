@@ -4,6 +4,7 @@ mod archives;
 mod backups;
 mod firewall;
 mod slow;
+mod staging;
 
 use std::fs;
 use std::path::Path;
@@ -91,6 +92,7 @@ fn deployer_builds_and_runs_its_stack_and_reaches_no_other() {
         assert!(!shop.run(line).contains("-value"), "{line}");
     }
     check_access_log(&lab);
+    check_developer(&lab);
     check_refusals(&lab, &shop);
     shop.run("stack rm --wait shop");
     manager.run("client rm shop");
@@ -117,11 +119,48 @@ fn check_access_log(lab: &Lab) {
     manager.refuses("route logs shop.test/a", "omit the path");
 }
 
+/// One key reads the stack `shop`, and for another it is a third stack.
+fn check_developer(lab: &Lab) {
+    let manager = lab.node(0);
+    // The server answers this method with 501.
+    lab.outside(|| Site::http("shop.test").request(manager.address(), "DELETE /seen", &[]))
+        .unwrap();
+    let developer = Laptop::of_deployer(lab, "ada", "--stack staging --read shop --allow exec");
+    let stranger = Laptop::of_deployer(lab, "bob", "--read wiki");
+    let visitor = lab.outside_addresses()[0].to_string();
+    for (line, expected) in [
+        ("overview", "shop.test"),
+        ("events --since 1h --until 0s", "shop_web"),
+        ("route logs --failed --since 1h", " n1 - DELETE shop.test/seen 501 "),
+        ("stack events shop", "request: n1 - DELETE shop.test/seen 501 "),
+        ("stack events shop", "deployment 2"),
+        ("stack events shop", "shop_web.1 started"),
+        ("stack history shop", "rollback"),
+    ] {
+        let shown = developer.run(line);
+        assert!(shown.contains(expected), "{line}: {shown}");
+        for hidden in ["-value", "other.test", "private", visitor.as_str()] {
+            assert!(!shown.contains(hidden), "{line}: {shown}");
+        }
+        let other = stranger.finish(line).text();
+        assert!(!other.contains("shop_web") && !other.contains("shop.test"), "{line}: {other}");
+    }
+    assert_eq!(developer.run("stack events --until 1h shop"), "");
+    developer.refuses("route logs --since 1h --until 2h", "--since must be earlier");
+    developer.refuses("exec shop_web busybox true", "cannot use stack shop");
+    developer.refuses("service update --force shop_web", "cannot use stack shop");
+    stranger.refuses("stack events shop", "--allow read=shop");
+    stranger.refuses("exec shop_web busybox true", "this key only reads");
+    manager.run("client update --allow visitors ada");
+    assert!(developer.run("route logs --failed").contains(&visitor));
+}
+
 fn check_refusals(lab: &Lab, shop: &Laptop) {
-    for line in ["secret ls", "config ls", "join-token worker", "route logs"] {
+    for line in ["secret ls", "config ls"] {
         shop.refuses(line, "a remote deployer may not call");
     }
     for (line, expected) in [
+        ("join-token worker", "require the operator role"),
         ("service rm shop_web", "a deployer removes a service with"),
         ("service scale shop_web=9", "a deployer changes services with"),
         ("exec --privileged shop_web busybox true", "--privileged"),

@@ -75,6 +75,7 @@ fn builds_use_other_nodes_caches_and_outputs() {
             copy_of_directories_by_pattern_gets_a_hint,
             check_fails_with_its_warnings,
             other_node_uses_the_cache_of_the_manager,
+            base_images_come_from_other_nodes,
             constraints_select_the_node,
             other_node_refuses_insecure_steps,
             exported_cache_replaces_the_pruned_one,
@@ -121,6 +122,17 @@ fn other_node_uses_the_cache_of_the_manager(shell: &Shell) {
     let build = format!("ctl build --node $WORKER --cache-from type=node,name={manager} -t app:2");
     shell.run(&format!("{build} -o same app; cmp same/id out/id"), &[]);
     shell.lab.node(1).ctl(&["image", "inspect", "app:2"]).unwrap();
+}
+
+fn base_images_come_from_other_nodes(shell: &Shell) {
+    let script = r"mkdir empty
+        for version in 1 2; do
+            printf 'FROM busybox\nRUN echo %s >/base' $version | ctl build -t localhost/base:1 -
+            printf 'FROM localhost/base:1\nRUN grep %s /base' $version |
+                ctl build --node $WORKER -t localhost/child:1 -f - empty
+        done
+        echo 'FROM localhost/child:1' | ctl build -";
+    shell.run(script, &[]);
 }
 
 fn constraints_select_the_node(shell: &Shell) {

@@ -133,7 +133,7 @@ fn wrong_requests_are_refused(lab: &Lab) {
         ("update --trusted-key cosign.key", "expected a public key"),
         ("update --trusted-key team/web:1=cosign.pub", "invalid scope"),
         ("update --trusted-key-rm 123", "no trusted key has the ID"),
-        ("image sign --key cosign.key none:1", "No such image: none:1"),
+        ("image sign --key cosign.key none:1", "no such image: none:1"),
         ("image sign --key cosign.pub none:1", "expected a private key"),
         ("image verify none:1", "the swarm has no trusted key for none:1"),
     ] {

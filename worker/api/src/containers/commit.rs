@@ -6,6 +6,7 @@ use image::{CommitChanges, ImageConfig, ImageId, ImageStore, Reference};
 use runtime::Container;
 use runtime::files::FileRequest;
 use types::container_spec::{Healthcheck, clean_path};
+use types::task_key::has_container;
 use types::{ContainerSpec, Timestamp};
 
 use super::Containers;
@@ -39,20 +40,20 @@ impl Containers {
                 ErrorKind::Invalid.error(format!("invalid image name {text:?}: {problem}"))
             })?),
         };
-        let spec = &target.task.spec.container;
-        let local = if target.task.is_local() { Some(self.local()?) } else { None };
+        let spec = &target.spec.container;
+        let local = if target.is_local() { Some(self.local()?) } else { None };
         let parent_key = match local {
             // The tag in the spec may have moved to another image since the creation.
-            Some(local) => local.get(target.runtime_id())?.image.to_string(),
+            Some(local) => local.get(target.id.as_str())?.image.to_string(),
             None => spec.image.to_string(),
         };
         let parent = images.inspect(&parent_key)?;
         let mut config = merged_config(parent.config, spec);
         let with_size = false;
-        add_inspected_settings(&mut config, self.describe(target.runtime_id(), with_size).await?);
+        add_inspected_settings(&mut config, self.describe(target.id.as_str(), with_size).await?);
         config.healthcheck = request.healthcheck.or(config.healthcheck);
         config.apply_all(&request.changes)?;
-        let task_id = target.task.id;
+        let task_id = target.id;
         let comment = request.message.clone();
         let image_ref = name.clone().map(|name| name.with_default_tag().to_string());
         let changes = CommitChanges {
@@ -64,20 +65,20 @@ impl Containers {
             message: request.message,
         };
         let pausing_store =
-            if request.pause && target.is_running() { local.cloned() } else { None };
+            if request.pause && has_container(&target) { local.cloned() } else { None };
         // The work is spawned, so that a client that disconnects cannot leave the container paused.
         let joined = self
             .commits
             .spawn(async move {
                 // Pausing fails if the container has ended, or if a user has paused it.
                 let is_paused = match &pausing_store {
-                    Some(local) => local.set_paused(target.runtime_id(), true).await.is_ok(),
+                    Some(local) => local.set_paused(target.id.as_str(), true).await.is_ok(),
                     None => false,
                 };
                 let committed = create_image(&container, images, name, changes).await;
                 if is_paused && let Some(local) = &pausing_store {
                     // The container may have ended in the meantime.
-                    drop(local.set_paused(target.runtime_id(), false).await);
+                    drop(local.set_paused(target.id.as_str(), false).await);
                 }
                 committed
             })

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use containers::HealthStatus;
 use containers::inspect::{self, ContainerDocument, State};
 use failure::chain;
-use local::LocalContainer;
+use local::{LocalContainer, container_id};
 use network_services::Networks;
-use types::Timestamp;
 use types::local::{LocalSpec, NetworkMode};
 use types::network::predefined;
+use types::{Task, Timestamp};
 
 use super::Containers;
-use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
 impl Containers {
@@ -21,7 +20,7 @@ impl Containers {
     /// removed, the error is `NotFound`.
     pub async fn describe(&self, key: &str, with_size: bool) -> Result<ContainerDocument, Error> {
         let found = self.any_container(key).await?;
-        let id = found.task.id;
+        let id = found.id;
         let described = self.build_document(found, with_size).await;
         if described.is_err() && self.wait_if_removing(id).await {
             return Err(Error::no_container(key));
@@ -37,7 +36,7 @@ impl Containers {
         let with_size = false;
         let mut documents = BTreeMap::new();
         for found in self.containers().await {
-            if is_selected(&found.docker_id())
+            if is_selected(&container_id(found.id))
                 && let Ok(document) = self.build_document(found, with_size).await
             {
                 documents.insert(document.id.clone(), document);
@@ -48,19 +47,17 @@ impl Containers {
 
     async fn build_document(
         &self,
-        found: NodeContainer,
+        mut task: Task,
         with_size: bool,
     ) -> Result<ContainerDocument, Error> {
         let executor = self.executor()?;
-        let stored =
-            if found.task.is_local() { Some(self.get_local(found.runtime_id())?) } else { None };
-        let container = self.open(&found).await?;
+        let stored = if task.is_local() { Some(self.get_local(task.id.as_str())?) } else { None };
+        let container = self.open(&task).await?;
         // The export of a volume holds (pauses) its containers, which their stored state omits.
         let is_paused_for_export = container.is_held();
-        let id = found.docker_id();
-        let name = format!("/{}", found.docker_name());
+        let id = container_id(task.id);
+        let name = format!("/{}", task.container_name());
         let image = stored.as_ref().map(|local| local.image);
-        let mut task = found.task;
         if let Some(local) = &stored {
             // The description shows the ports as the user has requested them. The numbers that the
             // node has chosen are in the network settings.

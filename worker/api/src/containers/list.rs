@@ -9,7 +9,7 @@ use containers::inspect::ContainerDocument;
 use image::{ImageConfig, ImageId};
 use local::{LocalContainer, LocalContainers, State, container_id};
 use network_services::{attachments, exposed_ports};
-use selection::container::{self as listed, Container, Selection};
+use selection::container::{Container, Selection};
 use types::container_spec::ContainerSpec;
 use types::local::NetworkMode;
 use types::network::PublishedPort;
@@ -43,7 +43,7 @@ impl Containers {
             let mut containers: Vec<_> = local
                 .list()
                 .iter()
-                .filter(|container| options.all || listed_state(container.state()).is_running())
+                .filter(|container| options.all || container.state().is_running())
                 .map(|container| local_entry(&local, container, options.with_size, &mut images))
                 .collect();
             let listed_tasks = tasks
@@ -162,8 +162,8 @@ fn local_entry(
         _ => Some(&spec.network_mode),
     };
     let state = match container.state() {
-        State::Running if is_paused_for_export => listed::State::Paused,
-        other => listed_state(other),
+        State::Running if is_paused_for_export => State::Paused,
+        other => other,
     };
     Container {
         id: container.container_id(),
@@ -214,11 +214,11 @@ fn task_entry(task: &Task, images: &mut ImageCache) -> Container {
         started: if has_started { status.timestamp } else { Timestamp::default() },
         finished: if has_ended { status.timestamp } else { Timestamp::default() },
         state: match status.state {
-            _ if has_ended => listed::State::Exited,
+            _ if has_ended => State::Exited,
             // A container is held (paused) during the export of one of its volumes.
-            _ if images.executor.runtime().is_held(task.id.as_str()) => listed::State::Paused,
-            _ if has_started => listed::State::Running,
-            _ => listed::State::Created,
+            _ if images.executor.runtime().is_held(task.id.as_str()) => State::Paused,
+            _ if has_started => State::Running,
+            _ => State::Created,
         },
         exit_code: reported.exit_code.unwrap_or_default(),
         health: match image_id {
@@ -250,18 +250,6 @@ fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
     let mut names: Vec<String> = exclusive.map(ToString::to_string).chain(attached).collect();
     names.sort_unstable();
     names
-}
-
-fn listed_state(state: State) -> listed::State {
-    match state {
-        State::Created => listed::State::Created,
-        State::Running => listed::State::Running,
-        State::Paused => listed::State::Paused,
-        State::Restarting => listed::State::Restarting,
-        State::Exited => listed::State::Exited,
-        State::Removing => listed::State::Removing,
-        State::Dead => listed::State::Dead,
-    }
 }
 
 /// The published ports, followed by those that are only exposed, whose published port is 0.

@@ -19,7 +19,7 @@ impl Containers {
     ) -> Result<BoxStream<'static, Result<Vec<LogLine>, Error>>, Error> {
         let target = self.any_container(key).await?;
         let container = self.open(&target).await?;
-        let batches = self.executor()?.logs(target.task.id, container, options).await;
+        let batches = self.executor()?.logs(target.id, container, options).await;
         Ok(batches.map(|batch| batch.map_err(internal_error)).boxed())
     }
 
@@ -33,7 +33,7 @@ impl Containers {
         let target = self.any_container(key).await?;
         let container = self.open(&target).await?;
         let executor = self.executor()?;
-        let chunks = executor.formatted_logs(target.task.id, container, options, format);
+        let chunks = executor.formatted_logs(target.id, container, options, format);
         Ok(chunks.map(|chunk| chunk.map_err(internal_error)).boxed())
     }
 

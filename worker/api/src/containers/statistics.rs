@@ -10,11 +10,11 @@ use network_services::AccessLog;
 use runtime::{ContainerStatistics, Limits};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use types::task_key::has_container;
 use types::usage::{MachineCounters, UsageSample};
-use types::{ServiceId, Timestamp};
+use types::{ServiceId, Task, Timestamp};
 
-use super::Containers;
-use super::lookup::NodeContainer;
+use super::{Containers, container_id};
 use crate::{Error, ErrorKind};
 
 /// Minimum time between two measurements for one client.
@@ -165,15 +165,15 @@ impl Containers {
 
     async fn all_running(&self) -> Vec<RunningContainer> {
         let containers = self.containers().await.into_iter();
-        let named = |container: NodeContainer| RunningContainer {
-            id: container.runtime_id().to_owned(),
-            docker_id: container.docker_id(),
-            docker_name: container.docker_name(),
-            task_name: container.task.name(),
-            is_local: container.task.is_local(),
-            service: container.task.service_name,
+        let named = |task: Task| RunningContainer {
+            id: task.id.as_str().to_owned(),
+            docker_id: container_id(task.id),
+            docker_name: task.container_name(),
+            task_name: task.name(),
+            is_local: task.is_local(),
+            service: task.service_name,
         };
-        containers.filter(NodeContainer::is_running).map(named).collect()
+        containers.filter(has_container).map(named).collect()
     }
 
     /// Returns the latest measurement if it began less than `age_max` before this call, and otherwise

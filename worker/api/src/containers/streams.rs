@@ -11,10 +11,10 @@ use runtime::files::{FileError, FileRequest};
 use runtime::spec::TerminalSize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use types::TaskId;
+use types::task_key::has_container;
+use types::{Task, TaskId};
 
 use super::Containers;
-use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
 /// How long an `exec` waits for a held container. It exceeds the default pause for a backup.
@@ -50,7 +50,7 @@ impl Containers {
                 tokio::time::sleep(HOLD_POLL).await;
                 continue;
             }
-            let name = self.any_container(key).await?.docker_name();
+            let name = self.any_container(key).await?.container_name();
             return Err(ErrorKind::Conflict.error(format!(
                 "container {name} is paused for the export of a volume: try again when that has \
                  ended"
@@ -82,11 +82,11 @@ impl Containers {
     /// Returns the current run of a container, or the next one of a stopped local container.
     pub async fn for_attach(&self, key: &str) -> Result<AttachTarget, Error> {
         let found = self.any_container(key).await?;
-        if found.task.is_local() && !found.is_running() {
-            return Ok(AttachTarget::Next(self.local()?.next_run(found.runtime_id())?));
+        if found.is_local() && !has_container(&found) {
+            return Ok(AttachTarget::Next(self.local()?.next_run(found.id.as_str())?));
         }
-        if found.task.spec.is_one_off() && !found.task.status.state.is_terminal() {
-            return Ok(AttachTarget::OneOff(self.open(&found).await?, found.task.id));
+        if found.spec.is_one_off() && !found.status.state.is_terminal() {
+            return Ok(AttachTarget::OneOff(self.open(&found).await?, found.id));
         }
         self.running(key).await.map(AttachTarget::Running)
     }
@@ -110,7 +110,7 @@ impl Containers {
     pub async fn files(&self, key: &str) -> Result<ContainerFiles, Error> {
         let found = self.any_container(key).await?;
         let container = self.open(&found).await?;
-        if found.task.is_local() {
+        if found.is_local() {
             return Ok(self.local()?.files(container).await?);
         }
         Ok(container.into())
@@ -121,9 +121,9 @@ impl Containers {
         self.layers_of(&self.any_container(key).await?).await
     }
 
-    pub(super) async fn layers_of(&self, found: &NodeContainer) -> Result<Container, Error> {
+    pub(super) async fn layers_of(&self, found: &Task) -> Result<Container, Error> {
         let container = self.open(found).await?;
-        if found.task.is_local() {
+        if found.is_local() {
             // A container that has never run lacks its working directory, which Docker would show.
             self.local()?.make_working_dir(&container).await?;
         }

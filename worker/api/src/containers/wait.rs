@@ -47,8 +47,8 @@ impl Containers {
     #[boxed::future]
     pub async fn wait(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let found = self.any_container(key).await?;
-        if found.task.is_local() {
-            return self.wait_local(found.runtime_id(), condition).await;
+        if found.is_local() {
+            return self.wait_local(found.id.as_str(), condition).await;
         }
         let container = self.open(&found).await?;
         let earlier_exit = container.exit_status()?;
@@ -61,7 +61,7 @@ impl Containers {
         };
         let runtime = self.runtime()?;
         // `attach` only opens the container, and returns `None` once it was removed.
-        while is_removal_awaited && runtime.attach(found.runtime_id()).await?.is_some() {
+        while is_removal_awaited && runtime.attach(found.id.as_str()).await?.is_some() {
             tokio::time::sleep(REMOVAL_CHECK_INTERVAL).await;
         }
         let error = exit.error.map_or_else(String::new, |fault| fault.to_string());

@@ -22,6 +22,11 @@ pub struct NewSignature {
 }
 
 impl Images {
+    /// Copies the image with this tag from another node, and returns it as `REPOSITORY@DIGEST`.
+    pub async fn copy_tagged(&self, tag: &Reference) -> Result<Option<Reference>, Error> {
+        self.puller.copy_tagged(tag).await.map_err(|error| ErrorKind::External.error(chain(&error)))
+    }
+
     /// Stores a valid signature with its image, and uploads it if the request says so.
     #[boxed::future]
     pub async fn add_signature(

@@ -135,7 +135,7 @@ impl<'a> Receiver<'a> {
         let dir = self.kept.received();
         files::create_private_dir(&dir).map_err(files::failed_to("create", &dir))?;
         let reached = Mutex::new(Timestamp::default());
-        let parts = (node.parts.restic.tools(), &*node.parts.peers);
+        let parts = (&*node.parts.restic.tools, &*node.parts.peers);
         let on_progress = |time| *reached.lock() = time;
         let stream = stream::receive(parts, source, &dir, (&node.parts.system, on_progress));
         let LogOrder { subject, set_up_at, .. } = self.order;
@@ -186,8 +186,8 @@ impl<'a> Receiver<'a> {
                 self.change(|kept| kept.save()).await?;
             }
             if !std::mem::replace(&mut self.report.is_receiving, true) {
-                self.report =
-                    LogReport { error: String::new(), is_unfit: false, ..self.report.clone() };
+                self.report.error.clear();
+                self.report.is_unfit = false;
             }
             self.kept.received_until = *reached.lock();
             if let Some(order) = self.node.log_order(&mut notices, self.order.subject) {
@@ -220,11 +220,8 @@ impl<'a> Receiver<'a> {
             let kept = self.kept.clone();
             let volumes = self.node.parts.containers.executor.volumes().clone();
             let (dir, bytes) = blocking(move || kept.stage()).await?;
-            self.node
-                .parts
-                .restic
-                .save_piece(&self.order.repository, dir, (position, until), now)
-                .await?;
+            let restic = &self.node.parts.restic;
+            restic.save_piece(&self.order.repository, dir, (position, until), now).await?;
             self.report.saved_until = until;
             let is_old = now.since(self.kept.piece_began_at) >= self.order.every;
             let is_over =

@@ -324,12 +324,8 @@ impl<'a> Slot<'a> {
             log: log_position(order),
             ..Snapshot::default()
         };
-        let new = self.job().next_snapshot(
-            &order.record.name,
-            tags,
-            &listing.unwrap_or_default(),
-            &self.result,
-        );
+        let existing = listing.unwrap_or_default();
+        let new = self.job().next_snapshot(&order.record.name, tags, &existing, &self.result);
         let saved = copy?.save(&new).await?;
         Ok(BackupResult {
             snapshot: saved.snapshot,

@@ -8,15 +8,12 @@ use std::path::{Path, PathBuf};
 use background::blocking;
 use runtime::RuntimeSpec;
 use runtime::secrets::ContainerSecrets;
-use tokio::sync::OnceCell;
-use tools::{Access, Tools, bind, confined_spec, failed};
-use types::TaskId;
+use tools::{Access, bind, confined_spec, failed};
 use types::backup::{Repository, SWARM_REPOSITORY};
 use zeroize::Zeroizing;
 
-use super::locks::{self, Users};
 use super::output::{self, Output, Patience};
-use super::{Directories, Error};
+use super::{Directories, Error, Restic, locks};
 
 /// Paths in the container.
 pub(super) const RESTORE_DIR: &str = "/tmp/restore";
@@ -30,23 +27,10 @@ pub(super) struct Call<'a> {
     pub(super) patience: Patience,
 }
 
-pub(super) struct Containers {
-    /// Their state directory also has the ID of the machine, and restic's encrypted cache for each
-    /// repository.
-    pub(super) tools: Tools,
-    /// The ID in the hostname of the containers, which is read when the first one starts.
-    machine: OnceCell<TaskId>,
-    users: Users,
-}
-
-impl Containers {
-    pub(super) fn new(tools: Tools) -> Self {
-        Self { tools, machine: OnceCell::new(), users: Users::default() }
-    }
-
+impl Restic {
     /// Runs a command to its end. Dropping the future stops it.
     #[boxed::future]
-    pub(super) async fn run(
+    pub(super) async fn call(
         &self,
         repository: &Repository,
         call: Call<'_>,

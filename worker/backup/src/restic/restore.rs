@@ -62,9 +62,9 @@ impl Restic {
             args.extend(labels.iter().map(|name| format!("{EXCLUDE_ATTRIBUTE}=security.{name}")));
             Call { args, volumes: Some((Access::Write, directories)), patience: Patience::Long }
         };
-        let mut output = self.containers.run(repository, call(&LABELS), on_progress).await?;
+        let mut output = self.call(repository, call(&LABELS), on_progress).await?;
         if output.errors.contains(&format!("unknown flag: {EXCLUDE_ATTRIBUTE}")) {
-            output = self.containers.run(repository, call(&[]), on_progress).await?;
+            output = self.call(repository, call(&[]), on_progress).await?;
         }
         output.checked(repository).map(drop)
     }

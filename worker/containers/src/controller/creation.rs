@@ -92,12 +92,12 @@ impl Inner {
     }
 
     async fn create_container(&self, preparation: &mut Preparation) -> Result<(), Error> {
-        let shared = Arc::clone(&self.shared);
         let task_id = self.id;
         let record =
             Record { created_at: Timestamp::now(), ..std::mem::take(&mut preparation.record) };
-        blocking(move || shared.records.put(task_id, &record))
-            .await
+        let written =
+            self.shared.blocking(move |shared| shared.records.put(task_id, &record)).await;
+        written
             .map_err(|error| Error::Fatal(format!("failed to record the container: {error}")))?;
         let id = task_id.to_string();
         let secrets = std::mem::take(&mut preparation.secrets);
@@ -128,15 +128,10 @@ impl Inner {
         }
         let sandbox = preparation.sandbox.take();
         *self.observed.lock() = Observed {
-            regular_check_after: None,
-            healthy_after: None,
             written_paths: super::data::written_paths(&preparation.plan.spec),
-            has_kept_data: false,
             container: Some(container),
-            exit: None,
-            has_missed_exit: false,
-            is_oom_reported: false,
             ports: Some(sandbox.map_or_else(Vec::new, |sandbox| sandbox.host_ports)),
+            ..Observed::default()
         };
         Ok(())
     }
@@ -149,9 +144,8 @@ impl Inner {
         if !is_lost {
             return Ok(false);
         }
-        let shared = Arc::clone(&self.shared);
         let id = self.id;
-        let record = blocking(move || shared.records.get(id)).await;
+        let record = self.shared.blocking(move |shared| shared.records.get(id)).await;
         Ok(record.is_none_or(|record| !record.is_started))
     }
 

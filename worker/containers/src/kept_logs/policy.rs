@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use types::{ServiceId, TaskId, Timestamp};
@@ -17,7 +16,8 @@ const FILE_TIME_TOLERANCE_SECS: u64 = 2;
 const SECS_MAX: u64 = u64::MAX / 1_000_000_000;
 
 /// The log of one task. Its text is the name of its directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{removed_at}.{kib}.{first_secs}.{last_secs}.{service}.{task}.{slot}")]
 pub(super) struct Entry {
     /// In seconds on the clock of the kept logs.
     pub(super) removed_at: u32,
@@ -28,13 +28,6 @@ pub(super) struct Entry {
     pub(super) service: ServiceId,
     pub(super) task: TaskId,
     pub(super) slot: u64,
-}
-
-impl fmt::Display for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { removed_at, kib, first_secs, last_secs, service, task, slot } = self;
-        write!(f, "{removed_at}.{kib}.{first_secs}.{last_secs}.{service}.{task}.{slot}")
-    }
 }
 
 impl Entry {

@@ -11,7 +11,7 @@ use types::TaskId;
 use types::logs::{LogLine, LogOptions};
 
 use super::{Reading, Source, unreadable_notice};
-use crate::shared::Shared;
+use crate::ContainerExecutor;
 
 /// Size in bytes at which a chunk is complete. Each one costs two switches between threads.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -27,17 +27,17 @@ enum Next {
     End,
 }
 
-impl Shared {
-    /// Returns the selected logs that exist now, in chunks that are not empty. An error is the last
-    /// item.
-    pub(crate) fn formatted_logs(
-        self: &Arc<Self>,
+impl ContainerExecutor {
+    /// Formats the selected logs that exist now with `format`, into chunks that are not empty. An
+    /// error is the last item.
+    pub fn formatted_logs(
+        &self,
         task: TaskId,
         container: Container,
         options: LogOptions,
         format: LineFormat,
     ) -> BoxStream<'static, Result<Vec<u8>, Error>> {
-        let shared = Arc::clone(self);
+        let shared = Arc::clone(&self.shared);
         let options = LogOptions { follow: false, ..options };
         chunks(Box::new(move |chunk| {
             let settings = shared.log_record(task);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use network::{DEFAULT_BRIDGE, Interface, InterfaceKind, LinkName};
 use types::id::short_id;
-use types::network::{NetworkAttachment, NetworkAttachmentSpec};
+use types::network::{NetworkAttachment, NetworkAttachmentSpec, NetworkTarget};
 use types::{NetworkId, TaskId};
 
 use super::*;

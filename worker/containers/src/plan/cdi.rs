@@ -9,8 +9,9 @@ mod value;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use itertools::Itertools as _;
 use runtime::RuntimeSpec;
-use runtime::spec::{DeviceKind, DeviceNode, Hook, MountSource, Propagation, RuntimeMount};
+use runtime::spec::{DeviceKind, DeviceNode};
 
 use super::Error;
 use super::host::{ALL_ACCESS, add_device_node, device_error, device_node};
@@ -99,9 +100,7 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
     for directory in directories {
         // Most hosts lack these directories. Whatever cannot be listed describes no devices.
         let Ok(entries) = std::fs::read_dir(directory) else { continue };
-        let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-        paths.sort();
-        for path in paths {
+        for path in entries.flatten().map(|entry| entry.path()).sorted() {
             let extension = path.extension().and_then(|extension| extension.to_str());
             if !matches!(extension, Some("json" | "yaml" | "yml")) {
                 continue;
@@ -143,32 +142,16 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
         add_device_node(spec, device, access);
     }
     for mount in &edits.mounts {
-        let has_option = |option: &str| mount.options.iter().any(|given| given == option);
         // Devices of one vendor mount the same libraries, so a later mount replaces an earlier one.
-        spec.mounts.retain(|known| known.target != mount.container_path);
-        spec.mounts.push(RuntimeMount {
-            target: mount.container_path.clone(),
-            source: MountSource::Bind {
-                path: mount.host_path.clone().into(),
-                propagation: Propagation::Private,
-                recursive: has_option("rbind"),
-                writable_below: false,
-                relabel: runtime::spec::Relabel::None,
-            },
-            readonly: has_option("ro"),
-        });
+        spec.mounts.retain(|known| known.target != mount.target);
+        spec.mounts.push(mount.clone());
     }
-    for hook in &edits.hooks {
-        if hook.stage != "createContainer" {
-            let reason = format!("hooks of type {:?} are not supported", hook.stage);
+    for (stage, hook) in &edits.hooks {
+        if stage != "createContainer" {
+            let reason = format!("hooks of type {stage:?} are not supported");
             return Err(device_error(&hook.path, reason));
         }
-        spec.hooks.push(Hook {
-            path: hook.path.clone(),
-            args: hook.args.clone(),
-            env: hook.env.clone(),
-            timeout_seconds: hook.timeout_seconds,
-        });
+        spec.hooks.push(hook.clone());
     }
     Ok(())
 }

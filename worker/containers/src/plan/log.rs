@@ -27,15 +27,19 @@ pub(crate) fn plan_log(
     task: &Task,
     node: TaskNode<'_>,
     image: &ImageConfig,
+    image_id: &str,
     default_driver: &LogDriver,
 ) -> Result<LogRecord, Error> {
     let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), default_driver);
     let settings = driver.parse().map_err(|error| Error::Log(error.to_string()))?;
     let mut details = details(plan, image, &settings);
-    let explicit_tag =
-        settings.tag.as_deref().map(|tag| expand_tag(tag, task, node)).transpose()?;
+    let expand_tag = |tag: &str| {
+        let field = "log-opt tag";
+        task::tag(tag, task, node, image_id).map_err(|source| Error::Template { field, source })
+    };
+    let explicit_tag = settings.tag.as_deref().map(expand_tag).transpose()?;
     let plan_with_tag = |requested: &log_driver::LogReceiver| {
-        let tag = explicit_tag.clone().map_or_else(|| expand_tag(TAG_DEFAULT, task, node), Ok)?;
+        let tag = explicit_tag.clone().map_or_else(|| expand_tag(TAG_DEFAULT), Ok)?;
         plan_receiver(requested, tag, &details, task, node)
     };
     let receiver = settings.receiver.as_ref().map(plan_with_tag).transpose()?;
@@ -68,11 +72,6 @@ fn details(plan: &Plan, image: &ImageConfig, settings: &LogSettings) -> Labels {
         .filter(|(name, _)| settings.env.selects(name))
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
     labels.chain(variables).collect()
-}
-
-fn expand_tag(tag: &str, task: &Task, node: TaskNode<'_>) -> Result<String, Error> {
-    let field = "log-opt tag";
-    task::tag(tag, task, node).map_err(|source| Error::Template { field, source })
 }
 
 fn plan_receiver(
@@ -186,7 +185,8 @@ mod tests {
             ..ImageConfig::default()
         };
         let mut plan = plan(&task, node, &image, vec![]).map_err(|error| error.to_string())?;
-        let outcome = plan_log(&mut plan, &task, node, &image, &LogDriver::default());
+        let image_id = "sha256:0123456789abcdef";
+        let outcome = plan_log(&mut plan, &task, node, &image, image_id, &LogDriver::default());
         outcome.map(|record| (plan.spec.log, record)).map_err(|error| error.to_string())
     }
 
@@ -208,6 +208,8 @@ mod tests {
         let options = [("labels-regex", "^(team|vend)"), ("env-regex", "[AX]")];
         let (_, record) = plan_with("json-file", &options).unwrap();
         assert!(record.details.keys().eq(["A", "team.name", "vendor"]));
+        let (_, record) = plan_with("local", &[("tag", "{{.ImageID}}|{{.ImageFullID}}")]).unwrap();
+        assert_eq!(record.details["tag"], "0123456789ab|sha256:0123456789abcdef");
         let error = plan_with("local", &[("tag", "{{.Nope}}")]).unwrap_err();
         assert_eq!(error, "expanding log-opt tag failed: unknown placeholder {{.Nope}}");
     }

@@ -46,8 +46,7 @@ impl Resource for Devices {
 
     /// Frees the reserved devices at the exit, because the container may be removed much later.
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
-        let shared = Arc::clone(shared);
-        let released = blocking(move || shared.records.release_resources(task)).await;
+        let released = shared.blocking(move |shared| shared.records.release_resources(task)).await;
         released.map_err(|error| Error::temporary(&error))
     }
 }

@@ -43,8 +43,7 @@ impl Resource for Image {
 
     /// Removes the stored record of the container, which ends the protection of its images.
     async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
-        let shared = Arc::clone(shared);
-        let removed = blocking(move || {
+        let removed = shared.blocking(move |shared| {
             // An image counts as unused from the end of its container, which may have run for months.
             if let Some(id) = shared.records.image_of(task) {
                 shared.images.touch(&id);
@@ -58,19 +57,17 @@ impl Resource for Image {
 /// Downloads the images of a task and their signatures, if the node does not have them.
 pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(), Error> {
     let Some(puller) = &shared.puller else { return Ok(()) };
-    let checking = Arc::clone(shared);
     let names = image_names(task);
     // The error is fatal, so that the task is replaced: another node may have enough space.
-    blocking(move || check_space_for(&checking, &names)).await.map_err(Error::Fatal)?;
+    shared.blocking(move |shared| check_space_for(shared, &names)).await.map_err(Error::Fatal)?;
     puller.prepare(task).await.map_err(|error| Error::fatal(&error))?;
     for mount in plan::images(&task.spec.container.mounts) {
         puller.prepare_mount(task, &mount.image).await.map_err(|error| Error::fatal(&error))?;
     }
     // Signatures come through the managers. If a previous daemon has stored a record of the
     // container, it has already verified the images, and the task must not wait for the managers.
-    let node_state = Arc::clone(shared);
     let id = task.id;
-    if blocking(move || node_state.records.get(id).is_some()).await {
+    if shared.blocking(move |shared| shared.records.get(id).is_some()).await {
         return Ok(());
     }
     for name in image_names(task) {

@@ -19,10 +19,12 @@ impl Resource for Log {
         let shared = Arc::clone(&preparation.shared);
         let task = Arc::clone(&preparation.task);
         let image = preparation.image_config.clone();
+        let image_id = preparation.record.image.map(|id| id.to_string()).unwrap_or_default();
         // The settings move to a blocking thread, which may resolve the name of a syslog server.
         let mut plan = std::mem::take(&mut preparation.plan);
         let (plan_with_log, log_settings) = blocking(move || {
-            let settings = plan_log(&mut plan, &task, shared.node(), &image, &shared.log_driver)?;
+            let settings =
+                plan_log(&mut plan, &task, shared.node(), &image, &image_id, &shared.log_driver)?;
             Ok::<_, Error>((plan, settings))
         })
         .await?;

@@ -13,6 +13,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use itertools::Itertools as _;
 use parking_lot::Mutex;
 use types::usage::{HISTORY_PERIOD, SAMPLE_PERIOD, UsageSample};
 use types::{ServiceId, Timestamp};
@@ -148,9 +149,7 @@ impl UsageHistory {
     fn file_numbers(&self) -> Vec<u64> {
         let listed = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let numbers = listed.filter_map(|file| file.file_name().to_str()?.parse::<u32>().ok());
-        let mut numbers: Vec<_> = numbers.map(u64::from).collect();
-        numbers.sort_unstable();
-        numbers
+        numbers.map(u64::from).sorted_unstable().collect()
     }
 
     fn path(&self, number: u64) -> PathBuf {

@@ -60,10 +60,9 @@ impl Database {
             for name in &names {
                 image.origins.remove(&name.canonical());
             }
-        }
-        let image = self.images.get_mut(&id);
-        if let Some(stored) = image.and_then(|image| image.repo_digests.as_mut()) {
-            stored.retain(|RepoDigest(digest)| !repo_digests.contains(digest));
+            if let Some(stored) = &mut image.repo_digests {
+                stored.retain(|RepoDigest(digest)| !repo_digests.contains(digest));
+            }
         }
         let untagged = if names.is_empty() { repo_digests } else { names };
         Ok(Removed { untagged, deleted: vec![] })

@@ -48,6 +48,13 @@ pub enum PullError {
         #[source]
         source: Box<PullError>,
     },
+    /// A registry may have another image under the name of one that was built or loaded on `nodes`.
+    #[error(
+        "no node provides image {name}, which is on {}: start one of them, or build, load or pull \
+         the image again",
+        nodes.join(", ")
+    )]
+    OnlyOnNodes { name: String, nodes: Vec<String>, source: Option<Box<PullError>> },
 }
 
 impl PullError {
@@ -91,6 +98,7 @@ impl PullError {
             | Self::Stalled
             | Self::Node { .. }
             | Self::NoSource { .. }
+            | Self::OnlyOnNodes { .. }
             | Self::Lost { .. } => false,
         }
     }

@@ -1,7 +1,5 @@
 //! Differences between rulesets, and their encoding as netlink messages.
 
-use std::fmt;
-
 use crate::attribute::{Attributes, nfta};
 use crate::expression::{Verdict, write_verdict};
 use crate::table::{
@@ -15,50 +13,39 @@ const CHUNK_BYTES_MAX: usize = 48 << 10;
 /// Number of hex digits of a `u64`.
 const FINGERPRINT_DIGITS: u8 = 16;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{operation} ({:?} {})", table.0, table.1)]
 pub(crate) struct TableChange {
     pub(crate) table: TableName,
     pub(crate) operation: Operation,
 }
 
 /// An operation on a table. A `String` is the name of the map or chain that it concerns.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum Operation {
+    #[display("removing table")]
     RemoveTable,
+    #[display("adding table")]
     AddTable,
+    #[display("adding map {_0}")]
     AddMap(String, Shape),
+    #[display("adding chain {_0}")]
     AddChain(String, Option<Hook>),
+    #[display("emptying chain {_0}")]
     FlushChain(String),
+    #[display("removing {} elements of {_0}", _1.len())]
     RemoveElements(String, Vec<Vec<u8>>),
+    #[display("adding {} rules to {_0}", _1.len())]
     AddRules(String, Vec<Rule>),
+    #[display("adding {} elements to {_0}", _1.len())]
     AddElements(String, Vec<(Vec<u8>, Value)>),
+    #[display("removing chain {_0}")]
     RemoveChain(String),
+    #[display("removing map {_0}")]
     RemoveMap(String),
 }
 
-impl fmt::Display for TableChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (family, table) = &self.table;
-        write!(f, "{} ({family:?} {table})", self.operation.describe())
-    }
-}
-
 impl Operation {
-    fn describe(&self) -> String {
-        match self {
-            Self::RemoveTable => "removing table".to_owned(),
-            Self::AddTable => "adding table".to_owned(),
-            Self::AddMap(map, _) => format!("adding map {map}"),
-            Self::AddChain(chain, _) => format!("adding chain {chain}"),
-            Self::FlushChain(chain) => format!("emptying chain {chain}"),
-            Self::RemoveElements(map, keys) => format!("removing {} elements of {map}", keys.len()),
-            Self::AddElements(map, added) => format!("adding {} elements to {map}", added.len()),
-            Self::AddRules(chain, rules) => format!("adding {} rules to {chain}", rules.len()),
-            Self::RemoveChain(chain) => format!("removing chain {chain}"),
-            Self::RemoveMap(map) => format!("removing map {map}"),
-        }
-    }
-
     /// Position in a transaction. Objects are created before, and deleted after, their users.
     fn rank(&self) -> u8 {
         match self {

@@ -182,8 +182,7 @@ pub(crate) fn delete_flows(
     if count_flows(socket) == Some(0) {
         return Ok(0);
     }
-    let mut found = Vec::new();
-    dump(
+    let found = dump(
         socket,
         conntrack_header("reading connections", IPCTNL_MSG_CT_GET, ALL_FAMILIES),
         |filter| {
@@ -192,12 +191,7 @@ pub(crate) fn delete_flows(
                 filter.number(CTA_STATUS, 0).number(CTA_STATUS_MASK, IPS_SEEN_REPLY);
             }
         },
-        |response| {
-            let Some(response) = response else {
-                // The dump starts again.
-                found.clear();
-                return Ok(());
-            };
+        |found: &mut Vec<(Flow, Option<Probe>, Entry)>, response| {
             let reader = Reader(response.body);
             if !is_closed(reader)
                 && let Some(flow) = flow_in(reader)

@@ -1,7 +1,7 @@
 //! Reads our tables from the kernel.
 //!
 //! The kernel lists objects in a *dump*, which [`dump`] repeats if a concurrent change interrupts
-//! it. Its callback then receives `None`, and discards what it has collected so far.
+//! it. What was collected so far is then discarded.
 
 use std::collections::BTreeMap;
 
@@ -63,13 +63,8 @@ pub(crate) fn read(socket: &mut Socket, names: &[&str]) -> Result<Ruleset> {
 
 /// Returns those of the tables with these names that exist.
 pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<TableName>> {
-    let mut found = Vec::new();
     let header = nftables_header("reading tables", GET_TABLE, ALL_FAMILIES);
-    dump(socket, header, no_filter, |response| {
-        let Some(response) = response else {
-            found.clear();
-            return Ok(());
-        };
+    dump(socket, header, no_filter, |found: &mut Vec<_>, response| {
         if let Some(name) = Reader(response.body).string(nfta::TABLE_NAME)
             && let Some(family) = response.family()
             && names.contains(&name)
@@ -77,26 +72,21 @@ pub(crate) fn read_names(socket: &mut Socket, names: &[&str]) -> Result<Vec<Tabl
             found.push((family, name.to_owned()));
         }
         Ok(())
-    })?;
-    Ok(found)
+    })
 }
 
 fn read_maps(socket: &mut Socket, family: Family, table: &str) -> Result<BTreeMap<String, Map>> {
-    let mut shapes = BTreeMap::new();
     let header = nftables_header("reading maps", GET_MAP, family.number());
-    dump(socket, header, table_filter(table), |response| {
-        let Some(response) = response else {
-            shapes.clear();
-            return Ok(());
-        };
-        let reader = Reader(response.body);
-        if reader.string(nfta::TABLE_NAME) == Some(table)
-            && let Some(name) = reader.string(nfta::SET_NAME)
-        {
-            shapes.insert(name.to_owned(), shape(reader)?);
-        }
-        Ok(())
-    })?;
+    let shapes =
+        dump(socket, header, table_filter(table), |shapes: &mut BTreeMap<_, _>, response| {
+            let reader = Reader(response.body);
+            if reader.string(nfta::TABLE_NAME) == Some(table)
+                && let Some(name) = reader.string(nfta::SET_NAME)
+            {
+                shapes.insert(name.to_owned(), shape(reader)?);
+            }
+            Ok(())
+        })?;
     let mut maps = BTreeMap::new();
     for (name, shape) in shapes {
         let elements = read_elements(socket, family, table, &name, shape)?;
@@ -127,16 +117,11 @@ fn read_elements(
     map: &str,
     shape: Shape,
 ) -> Result<Elements> {
-    let mut elements = Elements::new();
     let header = nftables_header("reading elements", GET_ELEMENTS, family.number());
     let filter = |attributes: &mut Attributes<'_>| {
         attributes.string(nfta::TABLE_NAME, table).string(nfta::SET_ELEM_LIST_SET, map);
     };
-    dump(socket, header, filter, |response| {
-        let Some(response) = response else {
-            elements.clear();
-            return Ok(());
-        };
+    dump(socket, header, filter, |elements: &mut Elements, response| {
         let list = Reader(response.body).nested(nfta::SET_ELEM_LIST_ELEMENTS);
         for (_, element) in list.into_iter().flatten() {
             let (key, value) = element_in(Reader(element), shape)
@@ -144,8 +129,7 @@ fn read_elements(
             elements.insert(key, value);
         }
         Ok(())
-    })?;
-    Ok(elements)
+    })
 }
 
 fn element_in(reader: Reader<'_>, shape: Shape) -> Option<(Vec<u8>, Value)> {
@@ -168,13 +152,8 @@ fn read_chains(
     family: Family,
     table: &str,
 ) -> Result<BTreeMap<String, Chain>> {
-    let mut chains = BTreeMap::new();
     let header = nftables_header("reading chains", GET_CHAIN, family.number());
-    dump(socket, header, no_filter, |response| {
-        let Some(response) = response else {
-            chains.clear();
-            return Ok(());
-        };
+    dump(socket, header, no_filter, |chains: &mut BTreeMap<_, _>, response| {
         let reader = Reader(response.body);
         if reader.string(nfta::TABLE_NAME) == Some(table)
             && let Some(name) = reader.string(nfta::CHAIN_NAME)
@@ -182,8 +161,7 @@ fn read_chains(
             chains.insert(name.to_owned(), Chain { hook: hook_in(reader), rules: Vec::new() });
         }
         Ok(())
-    })?;
-    Ok(chains)
+    })
 }
 
 /// The hook of a chain; `None` if it has none, or an incomplete one.
@@ -206,23 +184,19 @@ fn read_rules(
     chains: &mut BTreeMap<String, Chain>,
 ) -> Result<()> {
     let header = nftables_header("reading rules", GET_RULE, family.number());
-    dump(socket, header, table_filter(table), |response| {
-        let Some(response) = response else {
-            for chain in chains.values_mut() {
-                chain.rules.clear();
-            }
-            return Ok(());
-        };
-        if let Some((chain_name, rule)) = rule_in(&response, table)
-            && let Some(chain) = chains.get_mut(chain_name)
-        {
+    let rules = dump(socket, header, table_filter(table), |rules: &mut Vec<_>, response| {
+        rules.extend(rule_in(&response, table));
+        Ok(())
+    })?;
+    for (chain_name, rule) in rules {
+        if let Some(chain) = chains.get_mut(&chain_name) {
             chain.rules.push(rule);
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
-fn rule_in<'a>(response: &Response<'a>, table: &str) -> Option<(&'a str, Rule)> {
+fn rule_in(response: &Response<'_>, table: &str) -> Option<(String, Rule)> {
     let reader = Reader(response.body);
     if reader.string(nfta::TABLE_NAME) != Some(table) {
         return None;
@@ -234,5 +208,5 @@ fn rule_in<'a>(response: &Response<'a>, table: &str) -> Option<(&'a str, Rule)> 
         expression_count: u32::try_from(expression_count).unwrap_or(u32::MAX),
         expressions: Vec::new(),
     };
-    Some((reader.string(nfta::RULE_CHAIN)?, rule))
+    Some((reader.string(nfta::RULE_CHAIN)?.to_owned(), rule))
 }

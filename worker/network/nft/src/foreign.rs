@@ -37,14 +37,8 @@ pub fn firewalls() -> Result<Firewalls> {
 /// of their table mentions `interface_prefix`. Each is named as for `nft`: `inet filter forward`.
 pub fn closed_forward_chains(interface_prefix: &str) -> Result<BTreeSet<String>> {
     let mut socket = Socket::open()?;
-    let mut dropping = BTreeSet::new();
-    let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
-    // `None` announces that the dump starts again. Chains that are seen twice do no harm.
-    dump(&mut socket, header, no_filter, |response| {
-        let chain = response.as_ref().and_then(|response| foreign_chain(response, Hook::FORWARD));
-        dropping.extend(chain.filter(|chain| chain.drops));
-        Ok(())
-    })?;
+    let chains = foreign_chains(&mut socket, Hook::FORWARD)?;
+    let dropping = chains.into_iter().filter(|chain| chain.drops);
     let mut closed = BTreeSet::new();
     for ForeignChain { family, family_name, table, name, .. } in dropping {
         if !has_rule_with(&mut socket, family, &table, interface_prefix)? {
@@ -57,13 +51,7 @@ pub fn closed_forward_chains(interface_prefix: &str) -> Result<BTreeSet<String>>
 /// Whether another program has a chain that can drop packets for this host.
 pub fn filters_input() -> Result<bool> {
     let mut socket = Socket::open()?;
-    let mut chains = BTreeSet::new();
-    let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
-    dump(&mut socket, header, no_filter, |response| {
-        chains.extend(response.as_ref().and_then(|response| foreign_chain(response, Hook::INPUT)));
-        Ok(())
-    })?;
-    for chain in chains {
+    for chain in foreign_chains(&mut socket, Hook::INPUT)? {
         // The name of a chain occurs in each of its rules.
         if chain.drops || has_rule_with(&mut socket, chain.family, &chain.table, &chain.name)? {
             return Ok(true);
@@ -80,15 +68,11 @@ pub fn firewalld_knows(interface_prefix: &str) -> Result<bool> {
 /// Whether `text` occurs in the raw bytes of any rule of the table. That approximates a search for
 /// an interface name, without decoding the many ways in which a rule can contain one.
 fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -> Result<bool> {
-    let mut is_found = false;
-    let search = |response: Option<Response<'_>>| {
-        let rule = response.map_or(&[][..], |response| response.body);
-        is_found |= rule.windows(text.len()).any(|window| window == text.as_bytes());
-        Ok(())
-    };
     let header = nftables_header("reading rules", GET_RULE, family.number());
-    dump(socket, header, table_filter(table), search)?;
-    Ok(is_found)
+    dump(socket, header, table_filter(table), |is_found: &mut bool, rule| {
+        *is_found |= rule.body.windows(text.len()).any(|window| window == text.as_bytes());
+        Ok(())
+    })
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -99,6 +83,14 @@ struct ForeignChain {
     name: String,
     /// Whether its policy is to drop packets.
     drops: bool,
+}
+
+fn foreign_chains(socket: &mut Socket, hook: u32) -> Result<BTreeSet<ForeignChain>> {
+    let header = nftables_header("reading chains", GET_CHAIN, ALL_FAMILIES);
+    dump(socket, header, no_filter, |chains: &mut BTreeSet<_>, response| {
+        chains.extend(foreign_chain(&response, hook));
+        Ok(())
+    })
 }
 
 /// The chain of a response, if another program has attached it to this hook.

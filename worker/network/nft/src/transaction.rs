@@ -299,24 +299,24 @@ pub(crate) struct RequestHeader {
     pub(crate) family: u8,
 }
 
-/// Sends the request and passes each response to `each`. If the objects changed meanwhile, calls
-/// `each` with `None` and starts again.
-pub(crate) fn dump(
+/// Sends the request and returns what `collect` makes of the responses. If the objects changed
+/// meanwhile, starts again with an empty collection.
+pub(crate) fn dump<T: Default>(
     socket: &mut Socket,
     header: RequestHeader,
     write: impl Fn(&mut Attributes<'_>),
-    mut each: impl FnMut(Option<Response<'_>>) -> Result<()>,
-) -> Result<()> {
+    collect: impl Fn(&mut T, Response<'_>) -> Result<()>,
+) -> Result<T> {
     let mut request = Vec::new();
     let RequestHeader { what, kind, family } = header;
     write_message(&mut request, kind, NLM_F_DUMP, 1, family, write);
     for _ in 0..DUMP_TRIES {
         socket.drain();
         socket.send(&request)?;
-        if read_dump(socket, what, &mut each)? {
-            return Ok(());
+        let mut collected = T::default();
+        if read_dump(socket, what, |response| collect(&mut collected, response))? {
+            return Ok(collected);
         }
-        each(None)?;
     }
     Err(Error::Unstable { what, tries: DUMP_TRIES })
 }
@@ -325,7 +325,7 @@ pub(crate) fn dump(
 fn read_dump(
     socket: &mut Socket,
     what: &'static str,
-    each: &mut impl FnMut(Option<Response<'_>>) -> Result<()>,
+    mut each: impl FnMut(Response<'_>) -> Result<()>,
 ) -> Result<bool> {
     let mut buffer = ResponseBuffer::new();
     let mut is_consistent = true;
@@ -347,7 +347,7 @@ fn read_dump(
                     }
                     return Err(Error::Rejected { step: what.to_owned(), explanation, source });
                 }
-                _ => each(Some(response))?,
+                _ => each(response)?,
             }
         }
     }

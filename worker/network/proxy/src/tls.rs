@@ -2,7 +2,6 @@
 //! routes arrive with them.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -35,6 +34,8 @@ struct Entry {
     parsed: OnceLock<Result<Arc<CertifiedKey>, String>>,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Resolver")] // rustls requires `Debug`, which `State` does not have.
 struct Resolver {
     state: &'static State,
 }
@@ -124,13 +125,6 @@ impl ResolvesServerCert for Resolver {
         let routes = self.state.routes.load();
         let tls_host = routes.host(name.trim_end_matches('.')).filter(|host| host.has_tls)?;
         keyring.get(&tls_host.name, self.state)
-    }
-}
-
-// rustls requires `Debug`, which `State` does not have.
-impl fmt::Debug for Resolver {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Resolver")
     }
 }
 

@@ -27,7 +27,8 @@ use crate::path::Path;
 const HANDSHAKES_PER_SECOND: u64 = 1000;
 
 /// A node's private key. It is generated on the node and never leaves it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("<private key of {:?}>", self.public())]
 pub struct PrivateKey(x25519::StaticSecret);
 
 impl PrivateKey {
@@ -61,12 +62,6 @@ impl PartialEq for PrivateKey {
 }
 
 impl Eq for PrivateKey {}
-
-impl fmt::Debug for PrivateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "<private key of {:?}>", self.public())
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);

@@ -127,6 +127,22 @@ impl Runtime {
         Ok(runtime)
     }
 
+    /// Like [`Self::new`], and removes all containers that a previous daemon has left.
+    pub async fn open_empty(options: RuntimeOptions) -> Result<Self, Error> {
+        let opened = blocking(move || {
+            let runtime = Self::new(options)?;
+            runtime.remove_unfinished()?;
+            runtime.list().map(|leftovers| (runtime, leftovers))
+        });
+        let (runtime, leftovers) = opened.await?;
+        for id in leftovers {
+            if let Some(container) = runtime.attach(&id).await? {
+                container.remove().await?;
+            }
+        }
+        Ok(runtime)
+    }
+
     /// Directory with the files of a container that differ from its image.
     pub fn files_dir(&self, id: &str) -> PathBuf {
         self.shared.dir(id).join(UPPER_DIR)

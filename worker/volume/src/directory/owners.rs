@@ -6,15 +6,14 @@ use std::path::Path;
 use files::{FileError, failed_to};
 use types::volume_owner::Ownership;
 
-use super::Directory;
+use super::{Directory, read_json};
 use crate::owner_record::OwnerRecord;
 
 const OWNERS: &str = "owners.json";
 
 impl Directory {
     pub(super) fn read_owners(&self, name: &str) -> OwnerRecord {
-        let content = std::fs::read(self.root.join(name).join(OWNERS)).ok();
-        content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+        read_json(&self.root.join(name).join(OWNERS)).unwrap_or_default()
     }
 
     pub(crate) fn save_owners(&self, name: &str, record: &OwnerRecord) -> Result<(), FileError> {

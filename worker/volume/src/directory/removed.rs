@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Directory, save_json};
+use super::{Directory, read_json, save_json};
 
 const REMOVED: &str = ".removed.json";
 const GIVEN_UP: &str = ".given-up.json";
@@ -49,11 +49,8 @@ impl RemovedVolumes {
 
 impl Directory {
     pub(crate) fn read_removed(&self) -> RemovedVolumes {
-        let [all, given_up] = [REMOVED, GIVEN_UP].map(|file| {
-            let content = std::fs::read(self.root.join(file)).ok();
-            content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
-        });
-        RemovedVolumes { all, given_up }
+        let read = |file| read_json(&self.root.join(file)).unwrap_or_default();
+        RemovedVolumes { all: read(REMOVED), given_up: read(GIVEN_UP) }
     }
 
     /// An error is only logged, because users remove volumes to make room on a full disk.

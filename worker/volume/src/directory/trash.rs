@@ -9,7 +9,9 @@ use std::time::Duration;
 use archive::mirror::Base;
 use files::{FileError, failed_to};
 
-use super::{DATA, Directory, FENCE, KEPT, METADATA, REPLACED, default_volume, save_json};
+use super::{
+    DATA, Directory, FENCE, KEPT, METADATA, REPLACED, default_volume, read_json, save_json,
+};
 use crate::trash::Record;
 use crate::{Error, Volume};
 
@@ -164,8 +166,4 @@ pub(crate) fn write_stamps(staging: &Path, stamps: &[u8]) -> Result<(), FileErro
 fn describe_entry(dir: &Path, volume: &Volume, record: &Record) -> Result<(), FileError> {
     save_json(&dir.join(METADATA), volume)?;
     save_json(&dir.join(RECORD), record)
-}
-
-fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }

@@ -173,13 +173,9 @@ impl Outgoing {
     /// consider such a volume complete.
     fn check_complete(&self) -> Result<(), Error> {
         let directory = &self.store.shared.directory;
-        match self.volumes.iter().find(|volume| directory.has_partial_copy(&volume.name)) {
-            Some(volume) => Err(Error::Busy {
-                volume: volume.name.clone(),
-                reason: "no task has finished copying the files of its image to it".to_owned(),
-            }),
-            None => Ok(()),
-        }
+        let partial = self.volumes.iter().find(|volume| directory.has_partial_copy(&volume.name));
+        let reason = "no task has finished copying the files of its image to it";
+        partial.map_or(Ok(()), |volume| Err(Error::busy(&volume.name, reason)))
     }
 }
 

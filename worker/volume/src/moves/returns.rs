@@ -14,8 +14,7 @@ use files::failed_to;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 use types::backup::SavedPath;
-use types::deployment::ReturnOrder;
-use types::deployment::ReturnedVolume;
+use types::deployment::{ReturnOrder, ReturnedVolume};
 use types::id::{OsRandom, RandomSource as _};
 use types::volume::restored_name;
 use types::volume_move::MovePhase;
@@ -89,6 +88,11 @@ impl VolumeStore {
                 continue;
             }
             let (kind, former) = match &input {
+                // Another stack must share neither its files nor its labels.
+                Input::Trash(sources) if order.source.is_some() => {
+                    incoming.check_space(sources[index].content.copied_bytes)?;
+                    (Duplicate::Independent, None)
+                }
                 Input::Trash(sources) => {
                     (self.duplicate_for(&sources[index])?, Some(sources[index].volume.clone()))
                 }
@@ -97,13 +101,8 @@ impl VolumeStore {
                     (Duplicate::Independent, None)
                 }
             };
-            self.fill(
-                &mut input,
-                index,
-                kind,
-                self.create_duplicate(&incoming, name, former)?,
-                stop,
-            )?;
+            let dirs = self.create_duplicate(&incoming, name, former)?;
+            self.fill(&mut input, index, kind, dirs, stop)?;
             linked.extend((kind == Duplicate::Linked).then(|| name.clone()));
         }
         if let Input::Peer(peer) = input {
@@ -134,9 +133,9 @@ impl VolumeStore {
     fn open_entries(&self, order: &ReturnOrder) -> Result<Vec<Source>, Error> {
         let open = |copy: &ReturnedVolume| {
             let source = self.open_entry(&copy.source)?;
-            let is_own =
-                order.deployer.is_none() || source.entry.stack.as_ref() == Some(&order.stack);
-            if source.entry.volume == copy.name && source.entry.saved.is_some() && is_own {
+            let stack = order.source.as_ref().unwrap_or(&order.stack);
+            let is_own = order.deployer.is_none() || source.entry.stack.as_ref() == Some(stack);
+            if source.entry.volume == *copy.saved_name() && source.entry.saved.is_some() && is_own {
                 return Ok(source);
             }
             Err(Error::NoEntry(copy.source.clone()))

@@ -11,7 +11,7 @@
 //! continues where the previous one has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ use types::backup::{SavedPath, overlap};
 use types::volume::{old_copy_name, restored_name};
 
 use super::{mount_points, resolve};
+use crate::directory::sync_file_system;
 use crate::reservation::{Purpose, Reservation};
 use crate::{Error, VolumeStore};
 
@@ -109,7 +110,7 @@ impl StagedPaths {
                 let reason = "it is a mount point, but was saved as a file".to_owned();
                 return Err(Error::RefusedPath { path: saved.path.clone(), reason });
             }
-            sync(dir).map_err(failed_to("sync", dir))?;
+            sync_file_system(dir).map_err(failed_to("sync", dir))?;
         }
         Ok(())
     }
@@ -216,9 +217,7 @@ impl VolumeStore {
         let reservation =
             Reservation::new(&self.shared, &mut self.shared.lock(), path, Purpose::Import)?;
         match self.path_users(|_user, source| overlap(source, path)).pop_first() {
-            Some((_, name)) => {
-                Err(Error::Busy { volume: path.to_owned(), reason: format!("{name} still runs") })
-            }
+            Some((_, name)) => Err(Error::busy(path, format!("{name} still runs"))),
             None => Ok(reservation),
         }
     }
@@ -251,7 +250,7 @@ impl Switch {
         if exists(&self.new)? {
             rename_with_parents(&self.new, &self.beside(restored_name))?;
         }
-        sync(&self.dir)
+        sync_file_system(&self.dir)
     }
 
     fn replace(&self) -> io::Result<()> {
@@ -265,7 +264,7 @@ impl Switch {
             }
             rename_with_parents(&self.new, &self.resolved)?;
         }
-        sync(&self.dir)
+        sync_file_system(&self.dir)
     }
 
     fn replace_entries(&self, old: &Path) -> io::Result<()> {
@@ -276,9 +275,9 @@ impl Switch {
             let metadata = self.new.metadata()?;
             chown(&self.resolved, Some(metadata.uid()), Some(metadata.gid()))?;
             fs::set_permissions(&self.resolved, metadata.permissions())?;
-            sync(&self.dir)?;
+            sync_file_system(&self.dir)?;
             fs::rename(&self.new, &arriving)?;
-            sync(&self.dir)?;
+            sync_file_system(&self.dir)?;
         }
         if exists(&arriving)? { move_entries(&arriving, &self.resolved, &[]) } else { Ok(()) }
     }
@@ -312,11 +311,6 @@ fn move_entries(from: &Path, to: &Path, except: &[&Path]) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Syncs the whole file system of a directory.
-fn sync(dir: &Path) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(dir)?)?)
 }
 
 #[cfg(test)]

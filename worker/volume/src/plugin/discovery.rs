@@ -46,12 +46,10 @@ impl Plugins {
 
     /// The names of the volumes of each plugin. As in Docker, a plugin that fails is left out.
     pub(crate) async fn volumes(&self) -> Vec<(String, Vec<String>)> {
-        let operation = "list its volumes"; // Follows "failed to" in errors.
         let list = |driver: String| async move {
-            let plugin = self.plugin(&driver, operation).await?;
+            let plugin = self.plugin(&driver, "list its volumes").await?;
             let empty_object = Labels::new();
-            let response =
-                plugin.call("VolumeDriver.List", &empty_object, operation, SEARCH_TIMEOUT).await?;
+            let response = plugin.call("VolumeDriver.List", &empty_object, SEARCH_TIMEOUT).await?;
             let names = response.volumes.into_iter().map(|volume| volume.name);
             Ok(names.filter(|name| is_valid_volume_name(name)).collect())
         };

@@ -32,14 +32,9 @@ use crate::{Error, VolumeStore};
 const RECALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The shadows, by the names of their directories. These only appear and go under its lock.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Cache {{ .. }}")]
 pub(crate) struct Cache(Mutex<BTreeMap<String, Entry>>);
-
-impl std::fmt::Debug for Cache {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Cache").finish_non_exhaustive()
-    }
-}
 
 impl Cache {
     fn promised_bytes(&self) -> u64 {

@@ -11,69 +11,68 @@ use proto::rpc::{Responses, Streaming};
 use runtime::log::{LineEnd, Reader, Start, Stream};
 use runtime::{Container, ExecProcess};
 use tokio::sync::mpsc;
-use tonic::Status;
+use tonic::{Request, Status};
 use worker_api::containers::AttachTarget;
 
 use super::exec::{connect, response, terminal_size};
-use super::{ExitCode, Streams};
+use super::{ExitCode, Streams, selected_key};
+use crate::service::Reply;
 use crate::status;
 
 /// Size at which a batch of logged output ends. Its last record can exceed the limit.
 const LOG_BATCH_BYTES_MAX: usize = 32 << 10;
 
-impl Streams {
-    /// Connects a client to the program of a container, whose end is recorded in `exit_code_slot`.
-    /// When this returns, the client receives all further output.
-    pub(crate) async fn attach_client(
-        &self,
-        key: &str,
-        mut requests: Streaming<ExecRequest>,
-        exit_code_slot: ExitCode,
-    ) -> Result<Responses<ExecResponse>, Status> {
-        let first = requests.message().await?.and_then(|message| message.request);
-        let Some(RequestPart::Attach(options)) = first else {
-            let problem = "the first message must attach to the program";
-            return Err(Status::invalid_argument(problem));
+/// Connects a client to the program of a container, whose end is recorded in [`ExitCode`].
+/// When this returns, the client receives all further output.
+pub(crate) async fn attach(
+    streams: &Streams,
+    request: Request<Streaming<ExecRequest>>,
+) -> Reply<Responses<ExecResponse>> {
+    let key = selected_key(&request)?;
+    let exit_code_slot = ExitCode::of(&request);
+    let mut requests = request.into_inner();
+    let first = requests.message().await?.and_then(|message| message.request);
+    let Some(RequestPart::Attach(options)) = first else {
+        return Err(Status::invalid_argument("the first message must attach to the program"));
+    };
+    // A running container is attached now (`Left`), a stopped one at its next start (`Right`).
+    let target = match streams.api.for_attach(&key).await.map_err(status::of)? {
+        AttachTarget::Running(container) => {
+            let process = attach_to(&container, &options).await?;
+            Either::Left((container, process))
+        }
+        AttachTarget::OneOff(container, task) => {
+            let process = attach_to(&container, &options).await?;
+            streams.api.note_attached(task).map_err(status::of)?;
+            Either::Left((container, process))
+        }
+        AttachTarget::Next(next_run) => Either::Right(next_run),
+    };
+    Ok(streams.responder.respond(|responses| async move {
+        let (container, process) = match target {
+            Either::Left(running) => running,
+            Either::Right(next_run) => {
+                let run =
+                    next_run.await.map_err(|_| Status::aborted("the container was removed"))?;
+                let process = attach_to(&run.container, &options).await?;
+                // The program starts when `run` is dropped, after the client is attached.
+                (run.container.clone(), process)
+            }
         };
-        // A running container is attached now (`Left`), a stopped one at its next start (`Right`).
-        let target = match self.api.for_attach(key).await.map_err(status::of)? {
-            AttachTarget::Running(container) => {
-                let process = attach(&container, &options).await?;
-                Either::Left((container, process))
-            }
-            AttachTarget::OneOff(container, task) => {
-                let process = attach(&container, &options).await?;
-                self.api.note_attached(task).map_err(status::of)?;
-                Either::Left((container, process))
-            }
-            AttachTarget::Next(next_run) => Either::Right(next_run),
-        };
-        Ok(self.responder.respond(|responses| async move {
-            let (container, process) = match target {
-                Either::Left(running) => running,
-                Either::Right(next_run) => {
-                    let run =
-                        next_run.await.map_err(|_| Status::aborted("the container was removed"))?;
-                    let process = attach(&run.container, &options).await?;
-                    // The program starts when `run` is dropped, after the client is attached.
-                    (run.container.clone(), process)
-                }
-            };
-            if let Some(at_ns) = process.attached_at_ns()
-                && options.with_logs
-            {
-                send_logs(&container, at_ns, &responses).await?;
-            }
-            let mut result = connect(process, requests, &responses, &exit_code_slot).await?;
-            // The exit status, if it has one yet, has the reason why a program was not executed.
-            let error = container.exit_status().ok().flatten().and_then(|exit| exit.error);
-            result.error = error.map_or_else(String::new, |error| error.to_string());
-            Ok(Some(response(Event::Result(result))))
-        }))
-    }
+        if let Some(at_ns) = process.attached_at_ns()
+            && options.with_logs
+        {
+            send_logs(&container, at_ns, &responses).await?;
+        }
+        let mut result = connect(process, requests, &responses, &exit_code_slot).await?;
+        // The exit status, if it has one yet, has the reason why a program was not executed.
+        let error = container.exit_status().ok().flatten().and_then(|exit| exit.error);
+        result.error = error.map_or_else(String::new, |error| error.to_string());
+        Ok(Some(response(Event::Result(result))))
+    }))
 }
 
-async fn attach(container: &Container, options: &StartAttach) -> Result<ExecProcess, Status> {
+async fn attach_to(container: &Container, options: &StartAttach) -> Result<ExecProcess, Status> {
     let process = container.attach(options.has_input).await.map_err(status::of)?;
     if let Some(terminal) = options.terminal {
         // An error is ignored, because a container that has just exited has no terminal.

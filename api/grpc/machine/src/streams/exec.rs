@@ -10,9 +10,10 @@ use proto::{EXEC_INPUT_BYTES_MAX, PID_KEY};
 use runtime::spec::{ExecSpec, TerminalSize};
 use runtime::{Container, ExecEvent, ExecProcess};
 use tokio::sync::mpsc;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
-use super::{ExitCode, Streams};
+use super::{ExitCode, Streams, selected_key};
+use crate::service::Reply;
 use crate::status;
 
 /// Exit code of a shell for a program that exists but cannot be executed.
@@ -20,42 +21,41 @@ const NOT_EXECUTABLE: i32 = 126;
 /// Exit code of a failure in the runtime, not in the program. Like Docker, `exec` reports 126.
 const RUNTIME_FAULT: i32 = 125;
 
-impl Streams {
-    /// Starts a program, connects the client, and records the end in `exit_code` for the audit.
-    pub(crate) async fn execute(
-        &self,
-        key: &str,
-        mut requests: Streaming<ExecRequest>,
-        exit_code: ExitCode,
-    ) -> Result<Response<Responses<ExecResponse>>, Status> {
-        let first = requests.message().await?.and_then(|message| message.request);
-        let Some(Part::Start(start)) = first else {
-            let problem = "the first message must start the program";
-            return Err(Status::invalid_argument(problem));
-        };
-        let container = self.api.for_exec(key).await.map_err(status::of)?;
-        let is_detached = start.is_detached;
-        let spawned = spawn(&container, &exec_spec(start), is_detached).await?;
-        let pid = spawned.as_ref().ok().and_then(|process| process.pid);
-        let stream = self.responder.respond(|responses| async move {
-            let result = match spawned {
-                Ok(process) => connect(process, requests, &responses, &exit_code).await?,
-                Err(result) => {
-                    // A detached program has no error, and its exit code is unknown.
-                    if !result.error.is_empty() {
-                        exit_code.set(result.exit_code);
-                    }
-                    result
+/// Starts a program, connects the client, and records the end in [`ExitCode`] for the audit.
+/// Returns a whole `Response`, because its metadata has the PID of the program.
+pub(crate) async fn exec(
+    streams: &Streams,
+    request: Request<Streaming<ExecRequest>>,
+) -> Reply<Response<Responses<ExecResponse>>> {
+    let key = selected_key(&request)?;
+    let exit_code = ExitCode::of(&request);
+    let mut requests = request.into_inner();
+    let first = requests.message().await?.and_then(|message| message.request);
+    let Some(Part::Start(start)) = first else {
+        return Err(Status::invalid_argument("the first message must start the program"));
+    };
+    let container = streams.api.for_exec(&key).await.map_err(status::of)?;
+    let is_detached = start.is_detached;
+    let spawned = spawn(&container, &exec_spec(start), is_detached).await?;
+    let pid = spawned.as_ref().ok().and_then(|process| process.pid);
+    let stream = streams.responder.respond(|responses| async move {
+        let result = match spawned {
+            Ok(process) => connect(process, requests, &responses, &exit_code).await?,
+            Err(result) => {
+                // A detached program has no error, and its exit code is unknown.
+                if !result.error.is_empty() {
+                    exit_code.set(result.exit_code);
                 }
-            };
-            Ok(Some(response(Event::Result(result))))
-        });
-        let mut reply = Response::new(stream);
-        if let Some(pid) = pid {
-            reply.metadata_mut().insert(PID_KEY, pid.into());
-        }
-        Ok(reply)
+                result
+            }
+        };
+        Ok(Some(response(Event::Result(result))))
+    });
+    let mut reply = Response::new(stream);
+    if let Some(pid) = pid {
+        reply.metadata_mut().insert(PID_KEY, pid.into());
     }
+    Ok(reply)
 }
 
 fn exec_spec(start: StartExec) -> ExecSpec {

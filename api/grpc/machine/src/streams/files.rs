@@ -5,117 +5,111 @@ use std::io::{self, Read, Write as _};
 use background::blocking;
 use proto::containers::write_files_request::Part;
 use proto::containers::{
-    Change, ChangeKind, GetFileResponse, ListChangesResponse, ReadFilesRequest, ReadFilesResponse,
-    WriteFilesRequest, WriteFilesResponse,
+    Change, ChangeKind, GetFileRequest, GetFileResponse, ListChangesRequest, ListChangesResponse,
+    ReadFilesRequest, ReadFilesResponse, WriteFilesRequest, WriteFilesResponse,
 };
 use proto::rpc::{Responses, Streaming};
 use runtime::files::{FileError, FileRequest};
 use runtime::{Error, FileTransfer};
-use tonic::Status;
+use tonic::{Request, Status};
 use worker_api::images::{ChunkReader, chunk_channel, decompress};
 
-use super::Streams;
+use super::{Streams, selected_key};
+use crate::service::Reply;
 use crate::status;
 
 /// Size of the buffer between a client and the process that writes files, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 
-impl Streams {
-    pub(crate) async fn describe_file(
-        &self,
-        key: &str,
-        path: String,
-    ) -> Result<GetFileResponse, Status> {
-        let files = self.api.files(key).await.map_err(status::of)?;
-        let file = files
-            .container()
-            .describe_file(path.clone())
-            .await
-            .map_err(|error| file_status(&error, key, &path))?;
-        Ok(GetFileResponse {
-            name: file.name,
-            size: file.size,
-            mode: file.mode,
-            modified: file.modified_ns,
-            link_target: file.link_target,
-        })
-    }
+pub(crate) async fn get_file(
+    streams: &Streams,
+    request: Request<GetFileRequest>,
+) -> Reply<GetFileResponse> {
+    let key = selected_key(&request)?;
+    let path = request.into_inner().path;
+    let files = streams.api.files(&key).await.map_err(status::of)?;
+    let file = files
+        .container()
+        .describe_file(path.clone())
+        .await
+        .map_err(|error| file_status(&error, &key, &path))?;
+    Ok(GetFileResponse {
+        name: file.name,
+        size: file.size,
+        mode: file.mode,
+        modified: file.modified_ns,
+        link_target: file.link_target,
+    })
+}
 
-    pub(crate) async fn send_files(
-        &self,
-        key: String,
-        request: ReadFilesRequest,
-    ) -> Result<Responses<ReadFilesResponse>, Status> {
-        let files = self.api.files(&key).await.map_err(status::of)?;
-        let path = request.path;
-        let file_request = FileRequest::Read {
-            path: path.clone(),
-            follow_link: request.follow_link,
-            name: request.name,
-        };
-        Ok(self.responder.respond(|responses| async move {
-            let to_status = |error: Error| file_status(&error, &key, &path);
-            let mut transfer =
-                files.container().transfer_files(&file_request).map_err(to_status)?;
-            while let Some(data) = transfer.next().await.map_err(to_status)? {
-                // If the client has disconnected, the responder ends this task.
-                drop(responses.send(Ok(ReadFilesResponse { data })).await);
-            }
-            Ok(None)
-        }))
-    }
-
-    pub(crate) async fn receive_files(
-        &self,
-        key: &str,
-        mut requests: Streaming<WriteFilesRequest>,
-    ) -> Result<WriteFilesResponse, Status> {
-        let first = requests.message().await?.and_then(|message| message.part);
-        let Some(Part::Options(options)) = first else {
-            let problem = "the first message must contain the options";
-            return Err(Status::invalid_argument(problem));
-        };
-        let files = self.api.files(key).await.map_err(status::of)?;
-        let to_status = |error: Error| file_status(&error, key, &options.path);
-        let mut transfer = files
-            .container()
-            .transfer_files(&FileRequest::Write {
-                path: options.path.clone(),
-                keep_owners: options.keep_owners,
-                keep_kinds: options.keep_kinds,
-                owner: options.owner.clone(),
-            })
-            .map_err(to_status)?;
-        let copied = forward_archive(&mut transfer, &mut requests).await;
-        let finished = transfer.finish().await.map_err(to_status);
-        match copied {
-            // A broken pipe means that the writing process has ended. `finished` has its reason.
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Status::invalid_argument(format!("failed to copy files: {error}")))
-            }
-            _ => finished.map(|()| WriteFilesResponse {}),
+pub(crate) async fn read_files(
+    streams: &Streams,
+    request: Request<ReadFilesRequest>,
+) -> Reply<Responses<ReadFilesResponse>> {
+    let key = selected_key(&request)?;
+    let ReadFilesRequest { path, follow_link, name } = request.into_inner();
+    let files = streams.api.files(&key).await.map_err(status::of)?;
+    let file_request = FileRequest::Read { path: path.clone(), follow_link, name };
+    Ok(streams.responder.respond(|responses| async move {
+        let to_status = |error: Error| file_status(&error, &key, &path);
+        let mut transfer = files.container().transfer_files(&file_request).map_err(to_status)?;
+        while let Some(data) = transfer.next().await.map_err(to_status)? {
+            // If the client has disconnected, the responder ends this task.
+            drop(responses.send(Ok(ReadFilesResponse { data })).await);
         }
-    }
+        Ok(None)
+    }))
+}
 
-    pub(crate) async fn send_changes(
-        &self,
-        key: &str,
-    ) -> Result<Responses<ListChangesResponse>, Status> {
-        // `layers` opens the root file system without mounts, also of a stopped container.
-        let container = self.api.layers(key).await.map_err(status::of)?;
-        Ok(self.responder.respond(|responses| async move {
-            let mut transfer =
-                container.transfer_files(&FileRequest::Changes).map_err(status::of)?;
-            let mut unparsed = Vec::new();
-            while let Some(data) = transfer.next().await.map_err(status::of)? {
-                unparsed.extend(data);
-                let changes = take_changes(&mut unparsed);
-                // If the client has disconnected, the responder ends this task.
-                drop(responses.send(Ok(ListChangesResponse { changes })).await);
-            }
-            Ok(None)
-        }))
+pub(crate) async fn write_files(
+    streams: &Streams,
+    request: Request<Streaming<WriteFilesRequest>>,
+) -> Reply<WriteFilesResponse> {
+    let key = selected_key(&request)?;
+    let mut requests = request.into_inner();
+    let first = requests.message().await?.and_then(|message| message.part);
+    let Some(Part::Options(options)) = first else {
+        return Err(Status::invalid_argument("the first message must contain the options"));
+    };
+    let files = streams.api.files(&key).await.map_err(status::of)?;
+    let to_status = |error: Error| file_status(&error, &key, &options.path);
+    let mut transfer = files
+        .container()
+        .transfer_files(&FileRequest::Write {
+            path: options.path.clone(),
+            keep_owners: options.keep_owners,
+            keep_kinds: options.keep_kinds,
+            owner: options.owner.clone(),
+        })
+        .map_err(to_status)?;
+    let copied = forward_archive(&mut transfer, &mut requests).await;
+    let finished = transfer.finish().await.map_err(to_status);
+    match copied {
+        // A broken pipe means that the writing process has ended. `finished` has its reason.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Status::invalid_argument(format!("failed to copy files: {error}")))
+        }
+        _ => finished.map(|()| WriteFilesResponse {}),
     }
+}
+
+pub(crate) async fn list_changes(
+    streams: &Streams,
+    request: Request<ListChangesRequest>,
+) -> Reply<Responses<ListChangesResponse>> {
+    // `layers` opens the root file system without mounts, also of a stopped container.
+    let container = streams.api.layers(&selected_key(&request)?).await.map_err(status::of)?;
+    Ok(streams.responder.respond(|responses| async move {
+        let mut transfer = container.transfer_files(&FileRequest::Changes).map_err(status::of)?;
+        let mut unparsed = Vec::new();
+        while let Some(data) = transfer.next().await.map_err(status::of)? {
+            unparsed.extend(data);
+            let changes = take_changes(&mut unparsed);
+            // If the client has disconnected, the responder ends this task.
+            drop(responses.send(Ok(ListChangesResponse { changes })).await);
+        }
+        Ok(None)
+    }))
 }
 
 /// Passes the client's archive, which can be compressed, to the process that writes the files.

@@ -30,11 +30,12 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tonic::{Request, Status};
 use types::network::Protocol;
 use worker_api::containers::listening;
 
-use super::Streams;
+use super::{Streams, selected_key};
+use crate::service::Reply;
 use crate::status;
 
 /// Time limit for establishing a TCP connection. It is short, because the peer is on this node.
@@ -49,40 +50,38 @@ const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
 type Sender = mpsc::Sender<Result<ForwardResponse, Status>>;
 
-impl Streams {
-    pub(crate) async fn connect_to_port(
-        &self,
-        key: &str,
-        mut requests: Streaming<ForwardRequest>,
-    ) -> Result<Responses<ForwardResponse>, Status> {
-        let first = requests.message().await?.and_then(|message| message.request);
-        let Some(Part::Start(StartForward { is_udp, port })) = first else {
-            let problem = "the first message must select a port";
-            return Err(Status::invalid_argument(problem));
+pub(crate) async fn forward(
+    streams: &Streams,
+    request: Request<Streaming<ForwardRequest>>,
+) -> Reply<Responses<ForwardResponse>> {
+    let key = selected_key(&request)?;
+    let mut requests = request.into_inner();
+    let first = requests.message().await?.and_then(|message| message.request);
+    let Some(Part::Start(StartForward { is_udp, port })) = first else {
+        return Err(Status::invalid_argument("the first message must select a port"));
+    };
+    let port = u16::try_from(port)
+        .ok()
+        .filter(|port| *port > 0)
+        .ok_or_else(|| Status::invalid_argument("a port is between 1 and 65535"))?;
+    let container = streams.api.running(&key).await.map_err(status::of)?;
+    let target = Target {
+        network: container.network().map_err(status::of)?,
+        pid: container.pid(),
+        protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
+        port,
+    };
+    Ok(streams.responder.respond(|responses| async move {
+        let ended = async {
+            target.network.ended().await;
+            sleep(DRAIN_TIMEOUT).await;
         };
-        let port = u16::try_from(port)
-            .ok()
-            .filter(|port| *port > 0)
-            .ok_or_else(|| Status::invalid_argument("a port is between 1 and 65535"))?;
-        let container = self.api.running(key).await.map_err(status::of)?;
-        let target = Target {
-            network: container.network().map_err(status::of)?,
-            pid: container.pid(),
-            protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
-            port,
-        };
-        Ok(self.responder.respond(|responses| async move {
-            let ended = async {
-                target.network.ended().await;
-                sleep(DRAIN_TIMEOUT).await;
-            };
-            tokio::select! {
-                transferred = target.transfer(requests, &responses) => transferred?,
-                () = ended => {}
-            }
-            Ok(None)
-        }))
-    }
+        tokio::select! {
+            transferred = target.transfer(requests, &responses) => transferred?,
+            () = ended => {}
+        }
+        Ok(None)
+    }))
 }
 
 /// A port of a running container.

@@ -1,25 +1,25 @@
 //! Archives of volumes in streams of messages.
 
-use std::io::{self, Read, Write};
+use std::io::Read;
 
-use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
-use proto::daemon::{ExportVolumeRequest, ExportVolumeResponse, ImportVolumeRequest};
+use proto::daemon::{
+    ExportVolumeRequest, ExportVolumeResponse, ImportVolumeRequest, ImportVolumeResponse,
+};
 use proto::rpc::{Responses, Streaming};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use types::volume_trash::Disposal;
 use worker_api::images::chunk_channel;
 use worker_api::volumes::Volumes;
 
+use crate::chunks::{ChunkWriter, feed_archive};
+use crate::service::Reply;
 use crate::status;
 
 /// Maximum number of chunks that wait for the client.
 const CHUNKS_MAX: usize = 8;
-/// Maximum size of a chunk in bytes.
-const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 type ExportItem = Result<ExportVolumeResponse, Status>;
 
@@ -31,7 +31,8 @@ pub(super) fn export(
 ) -> Responses<ExportVolumeResponse> {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     let exporting = async move {
-        let writer = ChunkWriter(sender.clone());
+        let message = |chunk| ExportVolumeResponse { chunk };
+        let writer = ChunkWriter { responses: sender.clone(), message };
         let pauses_containers = !request.no_pause;
         if let Err(error) = volumes.export(&request.name, pauses_containers, writer).await {
             // The client may have disconnected.
@@ -47,56 +48,33 @@ pub(super) fn export(
 pub(super) async fn import(
     volumes: &Volumes,
     mut messages: Streaming<ImportVolumeRequest>,
-) -> Result<Disposal, Status> {
+) -> Reply<ImportVolumeResponse> {
     let missing =
         || Status::invalid_argument("the first message of an import must contain its name");
     let ImportVolumeRequest { name, replace, chunk: first_chunk } =
         messages.message().await?.ok_or_else(missing)?;
     let chunks = messages.map(|message| message.map(|message| message.chunk)).boxed();
-    with_reader(first_chunk, chunks, |archive| volumes.import(name, replace, archive)).await
+    let replaced =
+        with_reader(first_chunk, chunks, |archive| volumes.import(name, replace, archive)).await?;
+    Ok(ImportVolumeResponse { replaced: Some(replaced.into()) })
 }
 
 /// Runs `work` with a reader for the chunks of a request. A failure of the stream becomes a read
 /// error, so that the partial data of a disconnected client is not accepted.
 pub(super) async fn with_reader<T, F: Future<Output = Result<T, worker_api::Error>>>(
     first_chunk: Vec<u8>,
-    mut chunks: BoxStream<'static, Result<Vec<u8>, Status>>,
+    chunks: BoxStream<'static, Result<Vec<u8>, Status>>,
     work: impl FnOnce(Box<dyn Read + Send>) -> F,
 ) -> Result<T, Status> {
     let (feed, reader) = chunk_channel();
     let feeding = async move {
-        let to_error = |status: Status| io::Error::other(status.message().to_owned());
-        let mut next = Some(Ok(Bytes::from(first_chunk)));
-        // A failed send means that the work has ended.
-        while let Some(chunk) = next
-            && feed.send(chunk).await.is_ok()
-        {
-            next = chunks.next().await.map(|chunk| chunk.map(Bytes::from).map_err(to_error));
-        }
-        // Closing the channel marks the end of the data.
-        drop(feed);
+        // This closes the channel when it returns, which marks the end of the data.
+        feed_archive(feed, Some(first_chunk), chunks, std::convert::identity).await;
         // Only the work may end the `select!`, which then does not wait for more input.
         std::future::pending::<std::convert::Infallible>().await
     };
     tokio::select! {
         result = work(Box::new(reader)) => result.map_err(status::of),
         never = feeding => match never {},
-    }
-}
-
-/// Sends an archive in chunks. It blocks, so it must not be used on a thread of the async runtime.
-struct ChunkWriter(mpsc::Sender<ExportItem>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = bytes.len().min(CHUNK_BYTES_MAX);
-        let chunk = bytes[..length].to_vec();
-        let sent = self.0.blocking_send(Ok(ExportVolumeResponse { chunk }));
-        sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(length)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

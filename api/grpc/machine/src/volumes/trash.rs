@@ -25,9 +25,7 @@ pub(super) async fn restore_from_trash(
 ) -> Reply<wire::RestoreFromTrashResponse> {
     let deployer = request.extensions().get::<Confinement>().cloned();
     let request = request.into_inner();
-    let mode = request
-        .restore_mode()
-        .map_err(|error| tonic::Status::invalid_argument(error.to_string()))?;
+    let mode = request.restore_mode().map_err(status::invalid_request)?;
     let restored = api.restore(request.id, mode, request.name, deployer).await;
     let to_status = |error: worker_api::Error| match error.kind {
         ErrorKind::VolumeInUse { .. } => proto::Reason::VolumeInUse.attach(status::of(error)),

@@ -1,9 +1,12 @@
 //! Manifests, configurations and the existence of blobs.
 
+use std::collections::VecDeque;
+
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{Method, StatusCode};
 use oci::Digest;
 use oci::manifest::{Descriptor, Kind};
+use parking_lot::Mutex;
 use types::image::Reference;
 
 use super::Client;
@@ -24,6 +27,13 @@ const SCHEMA_1: &str = "application/vnd.docker.distribution.manifest.v1+";
 const MANIFEST_LIMIT: Limit = Limit { what: "the manifest", bytes: 4 << 20 };
 /// Maximum size of a blob that is read into memory, such as an image configuration.
 const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
+/// Maximum number of remembered documents, and the maximum size of each.
+const REMEMBERED_MAX: usize = 512;
+const REMEMBERED_BYTES_MAX: usize = 64 << 10;
+
+/// The documents that were downloaded last, newest first. Each key includes the repository, or any
+/// registry could claim a private image by naming its digest.
+pub(super) type Remembered = Mutex<VecDeque<(String, Vec<u8>)>>;
 
 impl Client {
     /// Finds the descriptor (digest, media type, size) of a tag or digest.
@@ -156,13 +166,27 @@ impl Client {
         expected: Digest,
         limit: Limit,
     ) -> Result<Vec<u8>, Error> {
+        let key = format!("{}/{}/{object}", access.registry, access.repository);
+        if let Some(remembered) = &self.remembered
+            && let Some(entry) = remembered.lock().iter().find(|entry| entry.0 == key)
+        {
+            return Ok(entry.1.clone());
+        }
         let mut servers = self.select_servers(access, Purpose::Pull)?;
-        loop {
+        let content = loop {
             match self.content_at(servers.host(), access, object, expected, limit).await {
-                Ok(content) => return Ok(content),
+                Ok(content) => break content,
                 Err(error) => servers.retry_or_fail(error).await?,
             }
+        };
+        if let Some(shared) = &self.remembered
+            && content.len() <= REMEMBERED_BYTES_MAX
+        {
+            let mut remembered = shared.lock();
+            remembered.push_front((key, content.clone()));
+            remembered.truncate(REMEMBERED_MAX);
         }
+        Ok(content)
     }
 
     async fn content_at(

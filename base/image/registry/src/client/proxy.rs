@@ -1,6 +1,5 @@
 //! HTTP and SOCKS proxies. They are selected as by Go's `net/http`, and therefore as by Docker.
 
-use std::fmt;
 use std::future::{Ready, ready};
 use std::io;
 use std::net::IpAddr;
@@ -22,7 +21,8 @@ use super::url::Origin;
 /// Proxy settings. The fields have the format of the environment variables `HTTP_PROXY`,
 /// `HTTPS_PROXY` and `NO_PROXY`; empty ones are unset. `Debug` hides them: they can contain
 /// passwords.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("Proxies {{ .. }}")]
 pub struct Proxies {
     /// The proxy for servers with plain HTTP.
     pub http: String,
@@ -58,12 +58,6 @@ impl Proxies {
             "the proxy setting is invalid: it must be a URL with `http`, `https` or `socks5`, \
              or a host with a port",
         )
-    }
-}
-
-impl fmt::Debug for Proxies {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Proxies").finish_non_exhaustive()
     }
 }
 

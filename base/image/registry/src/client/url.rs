@@ -70,7 +70,8 @@ fn default_port(https: bool) -> u16 {
 }
 
 /// An absolute URL.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}://{origin}{path}", scheme(origin.https))]
 pub(crate) struct Url {
     pub(crate) origin: Origin,
     /// Path and query. Starts with a slash.
@@ -127,12 +128,6 @@ impl Url {
     /// if each has the default of its scheme, because the text of an origin omits both.
     pub(crate) fn is_same_server(&self, other: &Self) -> bool {
         self.origin.to_string() == other.origin.to_string() && self.path == other.path
-    }
-}
-
-impl fmt::Display for Url {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}{}", scheme(self.origin.https), self.origin, self.path)
     }
 }
 

@@ -10,7 +10,6 @@
 //! 290 ms   TLS there               the certificate must be that of this very manager
 //! ```
 
-use std::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,13 +54,16 @@ const BULK_UNSENT_BYTES_MAX: usize = 2 * BULK_BYTES as usize;
 type Stream = TlsStream<BufReader<TcpStream>>;
 
 /// The node that a client expects at an address. The connection fails if another one responds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum ExpectRole {
     /// Any manager of this node's cluster.
+    #[display("manager")]
     Manager,
     /// A specific manager. Detects that another node has taken over its address.
+    #[display("manager {_0}")]
     ManagerNode(NodeId),
     /// A specific node of this node's cluster.
+    #[display("node {_0}")]
     Node(NodeId),
 }
 
@@ -73,16 +75,6 @@ impl ExpectRole {
             Self::Manager => is_manager,
             Self::ManagerNode(node_id) => peer.node_id == node_id && is_manager,
             Self::Node(node_id) => peer.node_id == node_id,
-        }
-    }
-}
-
-impl fmt::Display for ExpectRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Manager => f.write_str("manager"),
-            Self::ManagerNode(node_id) => write!(f, "manager {node_id}"),
-            Self::Node(node_id) => write!(f, "node {node_id}"),
         }
     }
 }

@@ -99,16 +99,12 @@ impl ConnectionState {
 }
 
 /// Registration of a connection, removed on drop.
+#[derive(derive_more::Debug)]
+#[debug("ConnectionGuard({number})")]
 pub(crate) struct ConnectionGuard {
     number: u64,
     open: Arc<Mutex<OpenConnections>>,
     state: Arc<ConnectionState>,
-}
-
-impl std::fmt::Debug for ConnectionGuard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ConnectionGuard").field(&self.number).finish()
-    }
 }
 
 impl ConnectionGuard {

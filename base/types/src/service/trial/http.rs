@@ -1,7 +1,6 @@
 //! The HTTP settings of trials (canary and blue-green): the requests that always reach the
 //! candidates, which are the tasks with the new spec, and the limit for their error rate.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::route::RequestCounts;
@@ -13,7 +12,8 @@ pub const REQUESTS_MIN: u64 = 100;
 const ERRORS_MIN: u64 = 5;
 
 /// A condition: a cookie or header with which a request always reaches the candidates.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}:{name}={value}", if *is_cookie { "cookie" } else { "header" })]
 pub struct Match {
     /// Whether `name` is a cookie; otherwise it is a header.
     pub is_cookie: bool,
@@ -45,13 +45,6 @@ impl FromStr for Match {
             return Err(SYNTAX_ERROR.to_owned());
         }
         Ok(Self { is_cookie: kind == "cookie", name: name.to_owned(), value: value.to_owned() })
-    }
-}
-
-impl fmt::Display for Match {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_cookie { "cookie" } else { "header" };
-        write!(f, "{kind}:{}={}", self.name, self.value)
     }
 }
 

@@ -22,14 +22,10 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, FutureExt as _, maybe_done};
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use proto::control::control_client::ControlClient;
-use proto::control::{Filter, ListNodesRequest};
 use proto::convert::NodeView;
 use proto::local::ListRequest;
-use proto::rpc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::metadata::MetadataValue;
 use types::Timestamp;
 
 use super::{Connection, warn_of_expiry};
@@ -39,6 +35,7 @@ use crate::connection::context::managers::{
 };
 use crate::connection::daemon_address::SshHost;
 use crate::connection::ssh::{Audience, Login, Patience, REUSE_TIMEOUT, SharedSsh};
+use crate::connection::stale;
 use crate::error::Error;
 use crate::output;
 
@@ -294,11 +291,7 @@ async fn first_success<T>(attempts: Vec<BoxFuture<'_, Result<T, Error>>>) -> Res
 
 /// The ID of the node that answers, and the managers in its own copy of the state.
 async fn list_managers(connection: &Connection) -> Result<(String, Vec<NodeView>), Error> {
-    // Unlike `Connection::control`, this client does not warn the user of stale data.
-    let control = ControlClient::new(rpc::Channel::new(connection.channel.clone()))
-        .with_metadata(proto::STALE_KEY, MetadataValue::from_static("true"));
-    let filters = vec![Filter { key: "role".to_owned(), value: "manager".to_owned() }];
-    let list = control.list_nodes(ListNodesRequest { filters }).await?;
+    let list = stale::list_managers(connection.channel.clone()).await?;
     Ok((list.self_id.clone(), list.into_views()?))
 }
 

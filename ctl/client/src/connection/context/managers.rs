@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use types::Node;
 
@@ -91,12 +92,7 @@ impl KnownManagers {
     /// The addresses for a context with a certificate, starting with the one that has last helped.
     pub(crate) fn addresses(&self, listed: &[String]) -> Vec<String> {
         let learned = self.managers.iter().flat_map(|manager| &manager.addresses);
-        let mut all: Vec<String> = vec![];
-        for address in listed.iter().chain(learned) {
-            if !all.contains(address) {
-                all.push(address.clone());
-            }
-        }
+        let mut all: Vec<String> = listed.iter().chain(learned).unique().cloned().collect();
         let preferred = self.detour.as_ref().map(|detour| &detour.address);
         all.sort_by_key(|address| Some(address) != preferred);
         all

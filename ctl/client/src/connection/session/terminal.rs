@@ -13,20 +13,25 @@ const INTERRUPTS: [SignalKind; 3] =
 const OTHER_SIGNALS: [SignalKind; 3] =
     [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()];
 
-/// The user's terminal in raw mode, in which all keys reach the program, until this is dropped.
-pub(super) struct RawTerminal(Termios);
+/// A change of the user's terminal, which lasts until this is dropped.
+pub(crate) struct TerminalMode(Termios);
 
-impl RawTerminal {
-    pub(super) fn enter() -> io::Result<Self> {
+impl TerminalMode {
+    /// Enters raw mode, in which all keys reach the program.
+    pub(super) fn raw() -> io::Result<Self> {
+        Self::enter(OptionalActions::Now, Termios::make_raw)
+    }
+
+    pub(crate) fn enter(when: OptionalActions, change: fn(&mut Termios)) -> io::Result<Self> {
         let original = tcgetattr(stdin())?;
-        let mut raw = original.clone();
-        raw.make_raw();
-        tcsetattr(stdin(), OptionalActions::Now, &raw)?;
+        let mut changed = original.clone();
+        change(&mut changed);
+        tcsetattr(stdin(), when, &changed)?;
         Ok(Self(original))
     }
 }
 
-impl Drop for RawTerminal {
+impl Drop for TerminalMode {
     fn drop(&mut self) {
         // This fails if the terminal was closed, and then there is nothing to restore.
         let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);

@@ -40,8 +40,7 @@ pub fn file(
     path: &Path,
     local_variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, Error> {
-    let bytes =
-        std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
+    let bytes = std::fs::read(path).map_err(Error::at(path))?;
     syntax::env::lines(&types::text_file::decode(&bytes), local_variable).map_err(
         |(line, problem)| Error::Usage(format!("{}, line {line}: {problem}", path.display())),
     )

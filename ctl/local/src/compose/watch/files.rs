@@ -91,10 +91,8 @@ impl<'a> WatchedFiles<'a> {
             if !is_ignored && is_included && !is_special {
                 let content =
                     (metadata.ino(), metadata.size(), metadata.ctime(), metadata.ctime_nsec());
-                listing.insert(
-                    relative.to_owned(),
-                    (metadata.mode(), (!metadata.is_dir()).then_some(content)),
-                );
+                let stamp = (metadata.mode(), (!metadata.is_dir()).then_some(content));
+                listing.insert(relative.to_owned(), stamp);
             }
         }
         std::mem::replace(&mut self.scanned, listing) != self.scanned

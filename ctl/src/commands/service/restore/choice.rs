@@ -10,7 +10,7 @@ use std::time::Duration;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output::{self, human};
-use proto::control::{GetServiceRequest, ListTasksRequest, RestoreServiceRequest};
+use proto::control::RestoreServiceRequest;
 use types::backup::{BackupView, Origin, Snapshot, newest};
 use types::volume::is_valid_volume_name;
 use types::{Service, Task, TaskState, Timestamp};
@@ -18,6 +18,7 @@ use types::{Service, Task, TaskState, Timestamp};
 use super::since::Changes;
 use super::{Restore, lost};
 use crate::commands::backup::ls;
+use crate::commands::service::update_spec;
 
 /// The longest delay of a restore for a listing that only improves its notes.
 const LISTING_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -62,9 +63,14 @@ impl Restore {
             last_confirmed(connection, name, number).await?
         };
         let mut changes = Changes::default();
-        if let Some(snapshot) =
-            &self.moment(connection, name, chosen.clone()).await?.filter(|_| !self.copy)
-        {
+        let moment = self.moment(connection, name, chosen.clone()).await?.filter(|_| !self.copy);
+        // The history of this service says nothing about the snapshot of another one.
+        if let Some(other) = self.from_service.as_ref().filter(|other| *other != name) {
+            output::note(format!(
+                "warning: the data expects the passwords and secrets of {other}, and nothing masks \
+                 it: between two stacks, use `swarmctl stack copy`"
+            ));
+        } else if let Some(snapshot) = &moment {
             // The data may be needed urgently, so a failure here does not prevent the restore.
             match Box::pin(changes_since(connection, &service, number, snapshot)).await {
                 Ok(found) => changes = found,
@@ -165,13 +171,9 @@ impl Restore {
         request: &RestoreServiceRequest,
     ) -> Result<Slot, Error> {
         let selected = Some(request.slot).filter(|slot| *slot != 0);
-        let control = connection.control();
-        let found = control.get_service(GetServiceRequest { key: request.key.clone() }).await?;
-        let service = found.into_view()?.service;
+        let service = update_spec::read(connection, &request.key).await?;
         let name = &service.spec.name;
-        let request =
-            ListTasksRequest { services: vec![name.clone()], ..ListTasksRequest::default() };
-        let mut tasks = control.list_tasks(request).await?.into_tasks()?;
+        let mut tasks = connection.list_tasks(vec![name.clone()]).await?;
         tasks.retain(Task::is_runnable);
         // The managers refuse a service with several slots unless one is selected.
         let number = selected.or(tasks.first().map(|task| task.slot)).unwrap_or(1);

@@ -3,7 +3,6 @@
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
-use proto::control::ListServicesRequest;
 use types::ServiceSpec;
 use types::backup::BackupView;
 use types::stack::STACK_LABEL;
@@ -24,8 +23,8 @@ pub(super) async fn without_members(
     mut slots: Vec<(String, u64)>,
 ) -> Result<Vec<(String, u64)>, Error> {
     let backups = ls::list(connection).await?.backups;
-    let list = connection.control().list_services(ListServicesRequest::default()).await?;
-    let specs = Vec::from_iter(list.into_views()?.into_iter().map(|view| view.service.spec));
+    let views = connection.list_services().await?;
+    let specs = Vec::from_iter(views.into_iter().map(|view| view.service.spec));
     let members = slots.extract_if(.., |(name, _)| is_kept_by_its_set(name, &specs, &backups));
     output::warnings(&Vec::from_iter(members.map(|(name, slot)| {
         format!(

@@ -6,15 +6,15 @@ use std::time::Duration;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::output;
+use proto::control::ListSecretsRequest;
 use proto::control::list_deployments_request::Of;
-use proto::control::{GetServiceRequest, ListSecretsRequest, ListTasksRequest};
 use types::backup::Snapshot;
 use types::secret::SecretReference;
 use types::stack::STACK_LABEL;
 use types::stack::migrations::{UndoneMigration, undone_migrations};
 use types::{Service, Timestamp};
 
-use crate::commands::service::{Operation, WaitFlags};
+use crate::commands::service::{Operation, WaitFlags, update_spec};
 use crate::commands::{history, stack};
 
 /// A migration that keeps failing can be restarted without an end.
@@ -55,11 +55,7 @@ impl Changes {
         });
         let migrations = services.iter().filter(|service| service.is_migration());
         let names = Vec::from_iter(migrations.map(|service| service.spec.name.clone()));
-        let mut tasks = vec![];
-        if !names.is_empty() {
-            let request = ListTasksRequest { services: names, ..ListTasksRequest::default() };
-            tasks = connection.control().list_tasks(request).await?.into_tasks()?;
-        }
+        let tasks = if names.is_empty() { vec![] } else { connection.list_tasks(names).await? };
         Ok(Self {
             subject,
             deployments: later.map(|view| view.number).collect(),
@@ -121,8 +117,7 @@ async fn changed_secrets(
 /// Waits for a migration that the managers have queued after a restore.
 pub(super) async fn wait_for_migration(connection: &Connection, name: &str) -> Result<(), Error> {
     let completion = async {
-        let request = GetServiceRequest { key: name.to_owned() };
-        let service = connection.control().get_service(request).await?.into_view()?.service;
+        let service = update_spec::read(connection, name).await?;
         Box::pin(WaitFlags::silent().wait(connection, &service, Operation::JobRun)).await
     };
     let problem = match tokio::time::timeout(MIGRATION_WAIT_MAX, completion).await {

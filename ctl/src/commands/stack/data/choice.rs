@@ -194,7 +194,7 @@ async fn of_service(
     Ok(vec![])
 }
 
-fn from_backup(
+pub(in crate::commands::stack) fn from_backup(
     view: &VolumeView,
     service: &str,
     slots: &BTreeSet<u64>,
@@ -209,6 +209,7 @@ fn from_backup(
         source: snapshot.id.clone(),
         service: service.to_owned(),
         slot: snapshot.slot,
+        original: None,
     })
 }
 

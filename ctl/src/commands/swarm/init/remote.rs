@@ -9,7 +9,7 @@ use ctl_client::error::Error;
 use ctl_client::{node_checks, output};
 use ctl_fleet::machine::Machine;
 use ctl_fleet::progress::Progress;
-use ctl_fleet::swarm::{OUTAGE_MAX, list_nodes, retry};
+use ctl_fleet::swarm::{OUTAGE_MAX, retry};
 use proto::control::GetClusterRequest;
 use proto::daemon::get_status_response::State;
 use proto::daemon::{AdvertiseRequest, GetStatusResponse};
@@ -146,7 +146,7 @@ async fn report(
 async fn wait_until_ready(machine: &Machine) -> Result<(), Error> {
     let (connection, status) = machine.daemon().await?;
     retry(OUTAGE_MAX, async || {
-        let nodes = list_nodes(&connection).await?;
+        let nodes = connection.list_nodes().await?;
         let own = nodes.iter().find(|view| view.node.id.as_str() == status.node_id);
         if own.is_some_and(|view| view.node.status.state == NodeState::Ready) {
             return Ok(());

@@ -43,11 +43,12 @@ fn known_labels() -> Vec<&'static str> {
         disposable,
         unsaved,
         writers,
+        after_copy,
     ] = labels::ALL;
     let settings = [route, listen, steps, matches, error_rate, autoscale, rebalance, backup];
     [
         settings.as_slice(),
-        &[accept, disposable, unsaved, writers],
+        &[accept, disposable, unsaved, writers, after_copy],
         &[command, labels::BACKUP_IF_UNNAMED, labels::BACKUP_PATHS, STACK_IMAGE_LABEL],
         &types::schedule::LABELS,
     ]

@@ -10,6 +10,7 @@ async fn return_records_no_snapshot_that_an_operator_would_restore() {
     let fixture = swarm().await;
     let api = deployer(&fixture, "");
     let volumes = vec![ReturnedVolume {
+        original: None,
         name: "shop_x_data".to_owned(),
         node: None,
         saved_at: types::Timestamp(1),

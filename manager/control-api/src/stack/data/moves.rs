@@ -79,8 +79,11 @@ fn from_snapshot(draft: &Draft<'_>, order: ReturnOrder) -> Result<VolumeMove, Er
     let ReturnedVolume { service, slot, source, .. } = order.copies[0].clone();
     let failure =
         |problem: &str| Error::Precondition(format!("cannot restore {service}.{slot}: {problem}"));
-    let own = draft.state.services_of_stack(&order.stack).find(|own| own.spec.name == service);
-    let volumes = order.copies.iter().map(|copy| (copy.name.clone(), copy.name.clone())).collect();
+    let key = service.strip_prefix(order.source.as_ref().unwrap_or(&order.stack));
+    let mut services = draft.state.services_of_stack(&order.stack);
+    let own = services.find(|own| own.spec.name.strip_prefix(&order.stack) == key);
+    let names = order.copies.iter().map(|copy| (copy.name.clone(), copy.saved_name().clone()));
+    let volumes = names.collect();
     let request = RestoreRequest {
         subject: Subject { service: own.map(|own| own.id), slot },
         snapshot: &source,

@@ -12,6 +12,7 @@ use crate::testing::node_id;
 
 pub(super) fn volume(name: &str) -> ReturnedVolume {
     ReturnedVolume {
+        original: None,
         name: name.to_owned(),
         node: Some(node_id("n1")),
         saved_at: types::Timestamp(1),

@@ -121,3 +121,36 @@ async fn stored_login_is_used_and_a_failed_lookup_updates_nothing() {
     public.clear_faults();
     assert_eq!(update(&fixture).await.unwrap(), ["=shop_db", "~shop_web"]);
 }
+
+#[tokio::test]
+async fn tag_only_moves_with_the_image_of_the_nodes_and_costs_no_download() {
+    let server = Registry::start(Settings::default()).await.unwrap();
+    let push = |own: &str, other: &str| {
+        let images = [
+            image(&[own]).platform("linux", "amd64", ""),
+            image(&[other]).platform("linux", "s390x", ""),
+        ];
+        server.push_index("web", "1", &images);
+    };
+    push("/a", "/a");
+    let fixture = swarm().await;
+    let platform = types::Platform::new("linux", "x86_64");
+    super::rules::describe(&fixture, "n1", |node| node.platform = platform).await;
+    let tag = format!("{}/web:1", server.host());
+    let spec = || files(&fixture, [tag.clone(), tag.clone()]);
+    deploy(&fixture, spec()).await;
+    server.clear_requests();
+    assert!(outdated(&fixture).await.is_empty());
+    let methods = Vec::from_iter(server.requests().into_iter().map(|request| request.method));
+    assert_eq!(methods, [http::Method::HEAD]);
+
+    push("/a", "/b");
+    assert!(outdated(&fixture).await.is_empty());
+    server.clear_requests();
+    let again = deploy(&fixture, spec()).await;
+    assert!(again.iter().all(|line| line.starts_with('=')), "{again:?}");
+    assert!(server.requests().iter().all(|request| request.method == http::Method::HEAD));
+
+    push("/b", "/b");
+    assert_eq!(outdated(&fixture).await, ["shop_db", "shop_web"]);
+}

@@ -29,7 +29,11 @@ pub(super) async fn swarm() -> Fixture {
     fixture
 }
 
-async fn describe(fixture: &Fixture, name: &str, edit: impl FnOnce(&mut NodeDescription)) {
+pub(super) async fn describe(
+    fixture: &Fixture,
+    name: &str,
+    edit: impl FnOnce(&mut NodeDescription),
+) {
     let mut node = Node::clone(fixture.store.state().node(node_id(name)).unwrap());
     edit(node.description.as_mut().unwrap());
     fixture.commit(Action::Update(node.into())).await;

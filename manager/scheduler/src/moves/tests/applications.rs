@@ -90,6 +90,7 @@ fn paths_and_other_tasks_of_a_stack_only_follow_at_the_switch() {
         leaving: vec![],
         deployment: None,
         is_firewalled: false,
+        environment: types::stack::Environment::default(),
         sources: [("/srv/photos".to_owned(), Some(source))].into(),
         builds: vec![],
         notes: types::stack::FileNotes::default(),

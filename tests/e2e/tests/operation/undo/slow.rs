@@ -79,17 +79,28 @@ fn dashboard_offers_both_ways_back_and_a_return_outlasts_the_browser() {
     lab.node(1).run("volume rm notes");
     let Some(browser) = chromium(&lab) else { return };
     let dashboard = Dashboard::of_socket(&lab, &browser, &manager.socket()).unwrap();
+    dashboard.open("search?q=notes").unwrap();
+    browser.wait("document.querySelector('[data-plan*=volume-restore]')").unwrap();
+    assert!(!browser.text().unwrap().contains("Nothing matches"));
     dashboard.open("volumes").unwrap();
     audit_page(&browser, "trash", "saved from deployment 1");
     manager.run("exec shop_db busybox touch /data/hold");
-    for (verb, command) in
-        [("volume-restore", "volume restore"), ("data-rollback", "rollback --data --to 1 shop")]
-    {
+    for (verb, title, command) in [
+        ("volume-restore", "Restore notes", "volume restore"),
+        ("data-rollback", "Roll back shop with its data", "rollback --data --to 1 shop"),
+    ] {
         browser.click(&format!("[data-plan^='verb={verb}&']")).unwrap();
         audit_page(&browser, verb, command);
+        browser.wait_text(title).unwrap();
         browser.click("#confirm:enabled").unwrap();
         browser.wait("!document.querySelector('dialog form')").unwrap();
     }
+    let has_size = "[...document.querySelector('tbody').rows] \
+        .some(row => row.cells[0].innerText == 'notes' && row.cells[3].innerText)";
+    browser.wait(has_size).unwrap();
+    dashboard.open("audit?q=notes").unwrap();
+    browser.wait_text("removed volume notes").unwrap();
+    browser.wait_text("restored volume notes from the trash").unwrap();
     // The browser leaves while the database is still stopping.
     manager.wait_printed("overview", "stopped for a return of its data");
     dashboard.open("").unwrap();

@@ -34,7 +34,7 @@ impl Copies {
                 Ok(Saved { snapshot, ..draft })
             }
             Err(error) => {
-                self.restic.until_stopped().await;
+                self.restic.tools.until_stopped().await;
                 // If this fails too, the care after the next successful backup removes them.
                 drop(self.restic.forget_drafts(repository, new.tags.slot).await);
                 Err(error)

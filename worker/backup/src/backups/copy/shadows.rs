@@ -180,7 +180,7 @@ impl Drop for Shadows {
         let lent = ManuallyDrop::new(std::mem::take(&mut self.lent));
         let restic = self.restic.clone();
         self.cleanups.spawn(async move {
-            restic.until_stopped().await;
+            restic.tools.until_stopped().await;
             blocking(move || drop(ManuallyDrop::into_inner(lent))).await;
         });
     }

@@ -1,6 +1,8 @@
 //! Parses files of the Container Device Interface (CDI), which describe devices such as GPUs.
 //! Fields that containers do not use are ignored. A missing path becomes an empty text.
 
+use runtime::spec::{Hook, MountSource, Propagation, Relabel, RuntimeMount};
+
 use super::value::{self, Value};
 
 pub(super) struct Description {
@@ -21,8 +23,10 @@ pub(super) struct Device {
 pub(super) struct Edits {
     pub(super) env: Vec<String>,
     pub(super) device_files: Vec<DeviceFile>,
-    pub(super) mounts: Vec<Mount>,
-    pub(super) hooks: Vec<Hook>,
+    pub(super) mounts: Vec<RuntimeMount>,
+    /// Programs, each with the stage of the container's life at which it runs, such as
+    /// `createContainer`.
+    pub(super) hooks: Vec<(String, Hook)>,
     pub(super) additional_gids: Vec<u32>,
 }
 
@@ -40,21 +44,6 @@ pub(super) struct DeviceFile {
     pub(super) permissions: String,
     pub(super) uid: Option<u32>,
     pub(super) gid: Option<u32>,
-}
-
-pub(super) struct Mount {
-    pub(super) host_path: String,
-    pub(super) container_path: String,
-    pub(super) options: Vec<String>,
-}
-
-/// A program that runs at a stage of the container's life, such as `createContainer`.
-pub(super) struct Hook {
-    pub(super) stage: String,
-    pub(super) path: String,
-    pub(super) args: Vec<String>,
-    pub(super) env: Vec<String>,
-    pub(super) timeout_seconds: Option<u32>,
 }
 
 impl Description {
@@ -101,20 +90,28 @@ fn parse_device_file(fields: &Value) -> Result<DeviceFile, String> {
     })
 }
 
-fn parse_mount(fields: &Value) -> Result<Mount, String> {
-    Ok(Mount {
-        host_path: fields.or_default("hostPath", Value::text)?,
-        container_path: fields.or_default("containerPath", Value::text)?,
-        options: fields.or_default("options", Value::texts)?,
-    })
+fn parse_mount(fields: &Value) -> Result<RuntimeMount, String> {
+    let path = fields.or_default("hostPath", Value::text)?.into();
+    let target = fields.or_default("containerPath", Value::text)?;
+    let options = fields.or_default("options", Value::texts)?;
+    let has_option = |option: &str| options.iter().any(|given| given == option);
+    let source = MountSource::Bind {
+        path,
+        propagation: Propagation::Private,
+        recursive: has_option("rbind"),
+        writable_below: false,
+        relabel: Relabel::None,
+    };
+    Ok(RuntimeMount { target, source, readonly: has_option("ro") })
 }
 
-fn parse_hook(fields: &Value) -> Result<Hook, String> {
-    Ok(Hook {
-        stage: fields.or_default("hookName", Value::text)?,
+fn parse_hook(fields: &Value) -> Result<(String, Hook), String> {
+    let stage = fields.or_default("hookName", Value::text)?;
+    let hook = Hook {
         path: fields.or_default("path", Value::text)?,
         args: fields.or_default("args", Value::texts)?,
         env: fields.or_default("env", Value::texts)?,
         timeout_seconds: fields.optional("timeout", Value::number)?,
-    })
+    };
+    Ok((stage, hook))
 }

@@ -18,9 +18,10 @@ use std::time::Duration;
 use background::blocking;
 use oci::Digest;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use types::NodeId;
+use types::id::OsRandom;
 use types::image::Reference;
 use types::image_copies::{CopyNeed, ImageCopy};
+use types::{NodeId, TaskId};
 
 use super::ImagePuller;
 use super::trust::NODE_TIMEOUT;
@@ -60,6 +61,32 @@ impl ImagePuller {
     ) {
         let downloading = Box::pin(self.download_copies(&disk_shortage)); // A large future.
         tokio::join!(self.protect_copies(), downloading);
+    }
+
+    /// Copies the image that the tag of `name` means in the swarm to this node, and returns it as
+    /// `REPOSITORY@DIGEST`. The copy gets no tag, which would be outdated after the next build.
+    ///
+    /// # Errors
+    /// If the image was built or loaded on nodes that do not provide it now.
+    #[boxed::future]
+    pub async fn copy_tagged(&self, name: &Reference) -> Result<Option<Reference>, PullError> {
+        let Some(sources) = self.shared.sources.borrow().clone() else { return Ok(None) };
+        // A digest alone would select any image, so the tag must lead to the same one.
+        let tag = name.clone().without_digest().with_default_tag();
+        let request = TaskId::generate(&mut OsRandom);
+        let Some((copy, nodes)) = sources.tagged(request, &tag).await else { return Ok(None) };
+        if name.digest().is_some() && name.digest() != copy.name.digest() {
+            return Ok(None);
+        }
+        let copied = self.copy_from_any_source(&copy).await;
+        match self.shared.images.find(&copy.name) {
+            Some(_) => Ok(Some(copy.name)),
+            None if nodes.is_empty() => Ok(None),
+            None => {
+                let source = copied.err().map(Box::new);
+                Err(PullError::OnlyOnNodes { name: tag.to_string(), nodes, source })
+            }
+        }
     }
 
     /// Gives an image that arrived as a copy the tag in a task's `name`. An error is only logged,

@@ -47,6 +47,10 @@ impl ImageSources for FromRegistry {
 
     fn abandon(&self, _: &WantedImage<'_>) {}
 
+    async fn tagged(&self, _: TaskId, _: &Reference) -> Option<(ImageCopy, Vec<String>)> {
+        None
+    }
+
     async fn await_stored(&self, _: &[NodeImage]) {}
 
     async fn trusted_keys(&self) -> Vec<types::trust::TrustedKey> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::NetworkId;
 
-use crate::service::{Command, Service};
+use crate::service::{Command, Service, Waiter};
 use crate::{
     BoundPorts, Error, GossipView, NetworkRecords, PeerStates, ProgramSource, RecordSet, SandboxId,
     SandboxView, Status,
@@ -33,7 +33,7 @@ pub struct Options {
 /// If the process cannot be reached, the method fails, and the change is sent later.
 #[derive(Debug, Clone)]
 pub struct Datapath {
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<(Command, Waiter)>,
     peers: watch::Receiver<PeerStates>,
     connections: watch::Receiver<u64>,
 }
@@ -61,17 +61,17 @@ impl Datapath {
         namespace: Arc<OwnedFd>,
         view: SandboxView,
     ) -> Result<BoundPorts, Error> {
-        self.request(|reply| Command::SetSandbox { id, namespace, view, reply }).await
+        self.request(Command::SetSandbox { id, namespace, view }, Waiter::Bound).await
     }
 
     /// Stops DNS in a sandbox and closes its namespace. Unknown sandboxes are ignored.
     pub async fn remove_sandbox(&self, id: SandboxId) -> Result<(), Error> {
-        self.request(|reply| Command::RemoveSandbox { id, reply }).await
+        self.request(Command::RemoveSandbox(id), Waiter::Done).await
     }
 
     /// Sets all DNS records of a network. Only differences are sent.
     pub async fn set_network(&self, records: NetworkRecords) -> Result<(), Error> {
-        self.request(|reply| Command::SetNetwork { records, reply }).await
+        self.request(Command::SetNetwork(records), Waiter::Done).await
     }
 
     /// Adds or replaces the `changed` DNS records of a known network, and deletes those of the
@@ -82,22 +82,22 @@ impl Datapath {
         changed: Vec<RecordSet>,
         removed_ids: Vec<String>,
     ) -> Result<(), Error> {
-        self.request(|reply| Command::UpdateNetwork { network, changed, removed_ids, reply }).await
+        self.request(Command::UpdateNetwork { network, changed, removed_ids }, Waiter::Done).await
     }
 
     /// Removes the DNS records of a network.
     pub async fn remove_network(&self, network: NetworkId) -> Result<(), Error> {
-        self.request(|reply| Command::RemoveNetwork { network, reply }).await
+        self.request(Command::RemoveNetwork(network), Waiter::Done).await
     }
 
     /// Sets the peers and keys for gossip.
     pub async fn set_gossip(&self, view: GossipView) -> Result<(), Error> {
-        self.request(|reply| Command::SetGossip { view, reply }).await
+        self.request(Command::SetGossip(view), Waiter::Done).await
     }
 
     /// Stops gossip: the node leaves its cluster.
     pub async fn clear_gossip(&self) -> Result<(), Error> {
-        self.request(Command::ClearGossip).await
+        self.request(Command::ClearGossip, Waiter::Done).await
     }
 
     /// Sets the encrypted networks, their peers and their keys. Until the first call the tunnels of
@@ -107,7 +107,7 @@ impl Datapath {
     /// Also fails if the process cannot bind the port or create a device. The networks whose
     /// devices exist are served nevertheless.
     pub async fn set_tunnel(&self, desired: Arc<tunnel::DesiredTunnels>) -> Result<(), Error> {
-        self.request(|reply| Command::SetTunnel { desired, reply }).await
+        self.request(Command::SetTunnel(desired), Waiter::Done).await
     }
 
     /// Declares the configuration complete: the process removes sandboxes and networks that only a
@@ -116,22 +116,22 @@ impl Datapath {
     /// Gossip continues until it is set or cleared, because the peers are only known after the
     /// managers were reached, and the other nodes would meanwhile consider this node dead.
     pub async fn complete(&self) -> Result<(), Error> {
-        self.request(Command::Complete).await
+        self.request(Command::Complete, Waiter::Done).await
     }
 
     /// Sends the complete configuration again, for a process whose state differs.
     pub async fn repeat(&self) -> Result<(), Error> {
-        self.request(Command::Repeat).await
+        self.request(Command::Repeat, Waiter::Done).await
     }
 
     /// Returns the state of the process; `None` if no process runs and none is needed.
     pub async fn status(&self) -> Result<Option<Status>, Error> {
-        self.request(Command::Status).await
+        self.request(Command::Status, Waiter::Status).await
     }
 
     /// Stops the process and clears the configuration, for a node that leaves the cluster.
     pub async fn end(&self) -> Result<(), Error> {
-        self.request(Command::End).await
+        self.request(Command::End, Waiter::Done).await
     }
 
     /// The state of the gossip peers, as it changes.
@@ -146,10 +146,11 @@ impl Datapath {
 
     async fn request<T>(
         &self,
-        command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,
+        command: Command,
+        waiter: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Waiter,
     ) -> Result<T, Error> {
         let (reply, response) = oneshot::channel();
-        self.commands.send(command(reply)).await.map_err(|_| Error::Ended)?;
+        self.commands.send((command, waiter(reply))).await.map_err(|_| Error::Ended)?;
         response.await.map_err(|_| Error::Ended)?
     }
 }

@@ -1,7 +1,6 @@
 //! Configuration and results of gossip between nodes.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 
 use types::NodeId;
@@ -28,14 +27,9 @@ pub struct Peer {
 }
 
 /// A gossip key of at least 16 bytes.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("GossipKey(..)")]
 pub struct GossipKey(pub Zeroizing<Vec<u8>>);
-
-impl fmt::Debug for GossipKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("GossipKey(..)")
-    }
-}
 
 /// Liveness of a node according to gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -258,7 +258,7 @@ pub struct Peers {
 }
 
 /// Configuration of encrypted networks. Without networks there is no tunnel.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message, derive_more::Debug)]
 #[prost(skip_debug)]
 pub struct Tunnel {
     /// The number of this node among the nodes with tunnels, from 1.
@@ -266,6 +266,7 @@ pub struct Tunnel {
     pub index: u32,
     /// This node's private keys of 32 bytes, the preferred one first.
     #[prost(bytes = "vec", repeated, tag = "2")]
+    #[debug(skip)] // The private keys must not appear in logs.
     pub keys: Vec<Vec<u8>>,
     #[prost(message, repeated, tag = "3")]
     pub peers: Vec<TunnelPeer>,
@@ -273,21 +274,12 @@ pub struct Tunnel {
     #[prost(message, repeated, tag = "4")]
     pub networks: Vec<TunnelNetwork>,
     #[prost(bool, tag = "5")]
+    #[debug(skip)]
     pub is_mesh: bool,
     /// The UDP port of this node, or 0 for the default.
     #[prost(uint32, tag = "6")]
+    #[debug(skip)]
     pub port: u32,
-}
-
-impl std::fmt::Debug for Tunnel {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The private keys must not appear in logs.
-        f.debug_struct("Tunnel")
-            .field("index", &self.index)
-            .field("peers", &self.peers)
-            .field("networks", &self.networks)
-            .finish_non_exhaustive()
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -1,6 +1,5 @@
 //! DNS configuration of a sandbox, which is the network namespace of a container.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
@@ -13,7 +12,7 @@ pub const SERVERS_MAX: usize = 3;
 const ID_BYTES_MAX: usize = 128;
 
 /// ID of a sandbox: a task ID, or a name such as `ingress`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
 pub struct SandboxId(String);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,12 +34,6 @@ impl FromStr for SandboxId {
         } else {
             Err(ParseSandboxIdError(text.to_owned()))
         }
-    }
-}
-
-impl fmt::Display for SandboxId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

@@ -50,47 +50,30 @@ pub(crate) enum Command {
         id: SandboxId,
         namespace: Arc<OwnedFd>,
         view: SandboxView,
-        reply: Reply<BoundPorts>,
     },
-    RemoveSandbox {
-        id: SandboxId,
-        reply: Reply<()>,
-    },
-    SetNetwork {
-        records: NetworkRecords,
-        reply: Reply<()>,
-    },
+    RemoveSandbox(SandboxId),
+    SetNetwork(NetworkRecords),
     UpdateNetwork {
         network: NetworkId,
         changed: Vec<RecordSet>,
         removed_ids: Vec<String>,
-        reply: Reply<()>,
     },
-    RemoveNetwork {
-        network: NetworkId,
-        reply: Reply<()>,
-    },
-    SetGossip {
-        view: GossipView,
-        reply: Reply<()>,
-    },
-    ClearGossip(Reply<()>),
-    SetTunnel {
-        desired: Arc<tunnel::DesiredTunnels>,
-        reply: Reply<()>,
-    },
+    RemoveNetwork(NetworkId),
+    SetGossip(GossipView),
+    ClearGossip,
+    SetTunnel(Arc<tunnel::DesiredTunnels>),
     /// The daemon has declared everything: remove the settings of previous daemons.
-    Complete(Reply<()>),
+    Complete,
     /// Send the whole configuration again.
-    Repeat(Reply<()>),
-    Status(Reply<Option<Status>>),
+    Repeat,
+    Status,
     /// Stop the process.
-    End(Reply<()>),
+    End,
 }
 
 /// A caller that waits for a response.
 #[derive(Debug)]
-enum Waiter {
+pub(crate) enum Waiter {
     Done(Reply<()>),
     Bound(Reply<BoundPorts>),
     Status(Reply<Option<Status>>),
@@ -107,7 +90,7 @@ struct Awaited {
 #[derive(Debug)]
 pub struct Service {
     options: Options,
-    commands: mpsc::Receiver<Command>,
+    commands: mpsc::Receiver<(Command, Waiter)>,
     peers: watch::Sender<PeerStates>,
     /// Number of connections made so far.
     connections: watch::Sender<u64>,
@@ -125,7 +108,7 @@ pub struct Service {
 impl Service {
     pub(crate) fn new(
         options: Options,
-        commands: mpsc::Receiver<Command>,
+        commands: mpsc::Receiver<(Command, Waiter)>,
         peers: watch::Sender<PeerStates>,
         connections: watch::Sender<u64>,
     ) -> Self {
@@ -160,7 +143,7 @@ impl Service {
             let must_connect = self.connection.is_none() && self.desired.needs_process();
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    Some(command) => self.handle_command(command).await,
+                    Some((command, waiter)) => self.handle_command(command, waiter).await,
                     None => return,
                 },
                 frame = receive(&mut self.connection) => match frame {
@@ -192,45 +175,33 @@ impl Service {
         Ok(())
     }
 
-    async fn handle_command(&mut self, command: Command) {
-        let (requests, waiter) = match command {
-            Command::SetSandbox { id, namespace, view, reply } => {
-                let request = self.desired.set_sandbox(id, namespace, view);
-                (vec![request], Waiter::Bound(reply))
+    async fn handle_command(&mut self, command: Command, waiter: Waiter) {
+        let requests = match command {
+            Command::SetSandbox { id, namespace, view } => {
+                vec![self.desired.set_sandbox(id, namespace, view)]
             }
-            Command::RemoveSandbox { id, reply } => {
-                (vec![self.desired.remove_sandbox(&id)], Waiter::Done(reply))
+            Command::RemoveSandbox(id) => vec![self.desired.remove_sandbox(&id)],
+            Command::SetNetwork(records) => self.desired.set_network(records),
+            Command::UpdateNetwork { network, changed, removed_ids } => {
+                self.desired.update_network(network, changed, removed_ids)
             }
-            Command::SetNetwork { records, reply } => {
-                (self.desired.set_network(records), Waiter::Done(reply))
-            }
-            Command::UpdateNetwork { network, changed, removed_ids, reply } => {
-                let requests = self.desired.update_network(network, changed, removed_ids);
-                (requests, Waiter::Done(reply))
-            }
-            Command::RemoveNetwork { network, reply } => {
-                (vec![self.desired.remove_network(network)], Waiter::Done(reply))
-            }
-            Command::SetGossip { view, reply } => {
-                (vec![self.desired.set_gossip(view)], Waiter::Done(reply))
-            }
-            Command::ClearGossip(reply) => {
+            Command::RemoveNetwork(network) => vec![self.desired.remove_network(network)],
+            Command::SetGossip(view) => vec![self.desired.set_gossip(view)],
+            Command::ClearGossip => {
                 // Before `Command::Complete`, there is nothing to send.
                 let Some(request) = self.desired.clear_gossip() else {
-                    return Waiter::Done(reply).respond_done();
+                    return waiter.respond_done();
                 };
-                (vec![request], Waiter::Done(reply))
+                vec![request]
             }
-            Command::SetTunnel { desired, reply } => {
-                (vec![self.desired.set_tunnel(desired)], Waiter::Done(reply))
-            }
-            Command::Complete(reply) => (self.desired.complete(), Waiter::Done(reply)),
-            Command::Repeat(reply) => (self.requests_to_repeat(), Waiter::Done(reply)),
-            Command::Status(reply) => (vec![status_request()], Waiter::Status(reply)),
-            Command::End(reply) => {
+            Command::SetTunnel(desired) => vec![self.desired.set_tunnel(desired)],
+            Command::Complete => self.desired.complete(),
+            Command::Repeat => self.requests_to_repeat(),
+            Command::Status => vec![status_request()],
+            Command::End => {
                 self.desired = Desired::default();
                 self.peers.send_replace(PeerStates::new());
-                (vec![global_request(RequestKind::End(Empty {}))], Waiter::Done(reply))
+                vec![global_request(RequestKind::End(Empty {}))]
             }
         };
         if self.connection.is_some() {

@@ -1,7 +1,6 @@
 //! Certificates with their private keys.
 
 use std::collections::HashMap;
-use std::fmt;
 
 use prost::Message;
 
@@ -17,8 +16,9 @@ pub struct Keys {
 }
 
 /// The certificate of a host. Its `Debug` output omits the PEM, which contains the private key.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, derive_more::Debug)]
 #[prost(skip_debug)]
+#[debug("Certificate({host})")]
 pub struct Certificate {
     /// The host as its route names it, which can be a wildcard. The name of another file has a colon.
     #[prost(string, tag = "1")]
@@ -41,12 +41,6 @@ impl Keys {
             thumbprint: self.thumbprint.clone(),
             certificates: self.certificates.iter().map(omit_known_pem).collect(),
         }
-    }
-}
-
-impl fmt::Debug for Certificate {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Certificate({})", self.host)
     }
 }
 

@@ -116,6 +116,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
         "swarm-proxy",
         &[
             "swarm-proxy-client",
+            "swarm-this-process",
             "swarm-fd-socket",
             "swarm-failure",
             "swarm-passwords",

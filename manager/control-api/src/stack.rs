@@ -129,6 +129,7 @@ impl ControlApi {
             let problem = format!("{:.70?} must have 40 or 64 hexadecimal digits", invalid.hash);
             return Err(Invalid::new("Commit", problem).into());
         }
+        write::check_size(&self.state(), &request.spec.services)?;
         let source = request.images_from.clone();
         let promotion = self.promote_images(&mut request, commit).await?;
         let builds = request.builds.clone();

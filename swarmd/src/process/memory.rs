@@ -4,6 +4,8 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::time::Duration;
 
+use this_process::trim_heap;
+
 /// Number of allocator arenas. More are faster with many threads, but each keeps its own free
 /// memory.
 const ARENAS_MAX: libc::c_int = 2;
@@ -129,12 +131,6 @@ fn usage() -> (Duration, libc::c_long) {
     let micros = |time: libc::timeval| (time.tv_sec * 1_000_000 + time.tv_usec).unsigned_abs();
     let cpu_time = Duration::from_micros(micros(counters.ru_utime) + micros(counters.ru_stime));
     (cpu_time, counters.ru_minflt)
-}
-
-/// Gives the free parts of the heap back to the system.
-fn trim_heap() {
-    // SAFETY: trimming only affects free memory.
-    unsafe { libc::malloc_trim(0) };
 }
 
 /// Gives the free parts of the heap, and the pages of this program's code, back to the system.

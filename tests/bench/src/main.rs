@@ -21,6 +21,7 @@ mod commands;
 mod comparisons;
 mod crun;
 mod dashboard;
+mod delay;
 mod docker;
 mod edit;
 mod events;
@@ -61,6 +62,7 @@ mod tls;
 mod transfer;
 mod upgrade;
 mod volumes;
+mod waits;
 mod writes;
 
 use results::Results;
@@ -107,6 +109,8 @@ const MEASUREMENTS: &[Measurement] = &[
         peer: Some(routes::load::options::with_nginx),
         run: routes::load::with_nginx_and_haproxy,
     },
+    Measurement { name: "connections", peer: None, run: routes::load::crowds::measure },
+    Measurement { name: "waits", peer: Some(waits::with_docker), run: waits::measure },
     Measurement { name: "tenfold", peer: None, run: tenfold::measure },
     Measurement { name: "full", peer: None, run: tenfold::full_swarm },
     Measurement { name: "dashboard", peer: None, run: dashboard::all },

@@ -4,7 +4,7 @@
 //! names and units. Slow ones run only once; `--rounds` repeats them. The program of each task is
 //! `web`, by which name the benchmarks find its process.
 
-mod swarm;
+pub(crate) mod swarm;
 
 use std::net::IpAddr;
 

@@ -224,6 +224,13 @@ impl Results {
         Some((self.ours.get(name)?.0, self.ours.get(base)?.0))
     }
 
+    /// Reports a result that exceeds its target. Targets with fixed names are in [`TARGETS`].
+    pub(crate) fn require(&self, name: &str, max: f64) {
+        if let Some((value, unit)) = self.ours.get(name).filter(|(value, _)| *value > max) {
+            eprintln!("# {name} {value:.1} {unit}, target {max}  MISSED");
+        }
+    }
+
     /// Adds `NAME_to_BASE`: the result `name` divided by the result `base`.
     pub(crate) fn add_ratio(&mut self, name: &str, base: &str) {
         let Some((value, base_value)) = self.both_values(name, base) else { return };

@@ -121,9 +121,17 @@ impl Site {
 
     /// Opens a TLS connection, and leaves it idle after the first byte of a response.
     pub fn idle(&self, node: IpAddr) -> Result<TcpStream> {
+        self.idle_after(node, "/", &[])
+    }
+
+    /// Like [`Self::idle`], after a request for this path with further headers.
+    pub fn idle_after(&self, node: IpAddr, path: &str, headers: &[&str]) -> Result<TcpStream> {
         let mut stream = self.handshake(node)?;
+        let fields = [headers, &[""]].concat().join("\r\n");
         // A request from `http::encode` would make the proxy close the connection.
-        stream.write_all(format!("GET / HTTP/1.1\r\nHost: {}\r\n\r\n", self.host).as_bytes())?;
+        stream.write_all(
+            format!("GET {path} HTTP/1.1\r\nHost: {}\r\n{fields}\r\n", self.host).as_bytes(),
+        )?;
         stream.read_exact(&mut [0])?;
         Ok(stream.sock)
     }

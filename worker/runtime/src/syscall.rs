@@ -492,11 +492,7 @@ pub(crate) fn exit_now(code: i32) -> ! {
 pub(crate) fn release_unused_memory() {
     const STACK_BYTES: usize = 128 << 10;
     const FRAME_MARGIN_BYTES: usize = 1024;
-    #[cfg(target_env = "gnu")]
-    // SAFETY: touches only memory the allocator has free.
-    unsafe {
-        libc::malloc_trim(0);
-    }
+    this_process::trim_heap();
     let page_size = rustix::param::page_size();
     // Releases the stack below this frame, which the address of `page_size` marks. The margin is
     // for the rest of the frame and the `madvise` call. A failure only leaves the pages in use.

@@ -1,11 +1,13 @@
-//! Properties of the running program: its version, mounts, name services and user namespace.
+//! Properties of the running program: its version, heap, mounts, name services and user namespace.
 
+mod heap;
 pub mod mounts;
 mod name_services;
 mod user_namespace;
 
 use std::sync::OnceLock;
 
+pub use heap::trim_heap;
 pub use name_services::use_builtin_name_services;
 pub use user_namespace::{is_in_user_namespace, last_id};
 

@@ -10,6 +10,8 @@
 //! proxy                 image db, command `haproxy`                        in no set
 //! ```
 
+use std::collections::HashMap;
+
 use super::volumes::FROM_IMAGE_LABEL;
 use crate::ServiceSpec;
 use crate::container_spec::{ContainerSpec, Mount, MountKind};
@@ -28,10 +30,13 @@ pub fn set_of<'s>(
     if data_mounts(service).next().is_none() {
         return vec![];
     }
-    let alike =
+    let mut set =
         Vec::from_iter(stack.filter(|other| slots(other) > 0 && is_same_program(other, service)));
-    let mut set = alike.clone();
-    set.retain(|member| has_own_volume(member, &alike));
+    let mut writers: HashMap<&str, Vec<&ServiceSpec>> = HashMap::new();
+    for &spec in &set {
+        data_mounts(spec).for_each(|mount| writers.entry(&mount.source).or_default().push(spec));
+    }
+    set.retain(|member| has_own_volume(member, &writers));
     let count = set.iter().map(|member| slots(member)).fold(0, u64::saturating_add);
     if count < MEMBERS_MIN || set.iter().all(|member| member.name != service.name) {
         return vec![];
@@ -82,15 +87,14 @@ fn data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     })
 }
 
-/// Whether each slot of a service writes data that neither its other slots nor the services in
-/// `alike` write. The same name means different data on different nodes.
-fn has_own_volume(service: &ServiceSpec, alike: &[&ServiceSpec]) -> bool {
+/// Whether each slot of a service writes data that neither its other slots nor the other
+/// `writers` of its source write. The same name means different data on different nodes.
+fn has_own_volume(service: &ServiceSpec, writers: &HashMap<&str, Vec<&ServiceSpec>>) -> bool {
     let placement = &service.task.placement;
     data_mounts(service).any(|mount| {
         let is_per_node = mount.volume.driver_config.binds_to_node() == Some(true);
         let is_shared_with = |other: &&ServiceSpec| {
             other.name != service.name
-                && data_mounts(other).any(|theirs| theirs.source == mount.source)
                 && !mount.source.contains(".Service.")
                 && (!is_per_node || other.task.placement.constraints == placement.constraints)
         };
@@ -99,6 +103,6 @@ fn has_own_volume(service: &ServiceSpec, alike: &[&ServiceSpec]) -> bool {
         let differs_by_slot = slots(service) == 1
             || (is_declared && mount.source.contains(".Task.Slot"))
             || (is_declared && is_per_node && placement.max_replicas == 1);
-        differs_by_slot && !alike.iter().any(is_shared_with)
+        differs_by_slot && !writers[mount.source.as_str()].iter().any(is_shared_with)
     })
 }

@@ -7,7 +7,7 @@ use store::codec::encode_transaction;
 use store::{
     Action, Object, ObjectId, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX, Transaction,
 };
-use types::{Service, Timestamp};
+use types::{Service, ServiceSpec, Timestamp};
 
 use crate::{ControlApi, Error};
 
@@ -61,12 +61,22 @@ impl Transactions {
         if fits_in_transaction(&main) && removals.iter().all(fits_alone) {
             return Ok(Self { prerequisites, main, removals });
         }
-        Err(Error::Precondition(format!(
-            "the change is too large: deploy it in parts, each with less than \
-             {TRANSACTION_ACTIONS_MAX} services and {} KiB",
-            TRANSACTION_BYTES_MAX / 1024
-        )))
+        Err(too_large())
     }
+}
+
+/// Refuses a request before it is planned, if its new services alone exceed a transaction.
+pub(super) fn check_size(state: &State, services: &[ServiceSpec]) -> Result<(), Error> {
+    let new = services.iter().filter(|spec| state.service_by_name(&spec.name).is_none());
+    if new.count() > TRANSACTION_ACTIONS_MAX { Err(too_large()) } else { Ok(()) }
+}
+
+fn too_large() -> Error {
+    Error::Precondition(format!(
+        "the change is too large: deploy it in parts, each with less than {TRANSACTION_ACTIONS_MAX} \
+         services and {} KiB",
+        TRANSACTION_BYTES_MAX / 1024
+    ))
 }
 
 /// The actions that can move to another phase, and the rest. None move if all fit together.

@@ -17,7 +17,7 @@ const IMAGE: &str = "web:1";
 const MANAGER_PORT: u16 = 2377;
 
 /// Creates a swarm with [`IMAGE`] on all nodes. The first node is its leader.
-pub(super) fn create(programs: &Programs, size: SwarmSize) -> Result<Lab> {
+pub(crate) fn create(programs: &Programs, size: SwarmSize) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     for _ in 0..size.managers + size.workers {
         let index = add_node(&mut lab)?;
@@ -106,7 +106,7 @@ pub(super) fn run_service(node: &Node, spec: &Value) -> Result<()> {
     })
 }
 
-pub(super) fn running_tasks(node: &Node) -> Result<Vec<Value>> {
+pub(crate) fn running_tasks(node: &Node) -> Result<Vec<Value>> {
     let mut tasks = list(node, "/tasks")?;
     tasks.retain(|task| task["Status"]["State"] == "running");
     Ok(tasks)

@@ -3,6 +3,7 @@
 //! All proxies run on one node, with the same certificate and the same backends. They take turns, so
 //! that a slow minute of the machine affects all of them.
 
+pub(crate) mod crowds;
 pub(crate) mod options;
 mod peers;
 mod setup;

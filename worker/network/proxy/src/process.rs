@@ -46,6 +46,9 @@ const CONNECTIONS_MAX: u64 = 20_000;
 /// The machine's memory for each connection. A WebSocket takes 50 KiB, so all fill a quarter of it.
 const MEMORY_BYTES_PER_CONNECTION: u64 = 200 << 10;
 
+/// When half of so many connections have closed, their memory returns to the system.
+const CROWD_MIN: usize = 100;
+
 /// Interval of [`sweep`], which enforces the time limits of connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -112,17 +115,24 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
 /// Closes connections that have waited for too long. Returns when a retired process is done.
 async fn sweep(state: &State) {
     let mut retired_at = None;
+    let mut peak = 0;
     loop {
         sleep(SWEEP_INTERVAL).await;
         let now = Instant::now();
         let phase = state.phase();
         state.clients.sweep(now, phase);
         state.routes.load().tasks().for_each(|task| task.sweep(now));
+        let count = state.clients.count();
+        peak = count.max(peak);
+        if peak >= CROWD_MIN && count <= peak / 2 {
+            this_process::trim_heap();
+            peak = count;
+        }
         if phase != Phase::Serving {
             let retired_since = *retired_at.get_or_insert(now);
             // While there is a daemon, it still fetches the last failed and slow requests.
             let is_fetched = phase == Phase::Stale || !state.access_log.has_notable();
-            if (state.clients.count() == 0 && is_fetched) || now - retired_since >= RETIREMENT_MAX {
+            if (count == 0 && is_fetched) || now - retired_since >= RETIREMENT_MAX {
                 return;
             }
         }

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use harness::clients::{self, Client};
 use harness::debian::Debian;
+use harness::image::WEB_PORT;
 use harness::{Lab, run};
 use serde_json::json;
 
@@ -64,7 +65,7 @@ pub(super) fn prepare_nginx(lab: &Lab, name: &str, servers: &str) -> Result<Stri
         .map(|kind| format!("{kind}_temp_path {name}/tmp;"))
         .concat();
     let config = format!(
-        "daemon off; user root; pid {name}.pid; worker_processes auto; events {{}}
+        "daemon off; user root; pid {name}.pid; worker_processes auto; events {{ worker_connections 1000; }}
          http {{ access_log off; keepalive_requests 1000000; {paths} {servers} }}"
     );
     std::fs::write(lab.dir().join(format!("{name}.conf")), config)?;
@@ -81,6 +82,10 @@ fn nginx_servers(task: IpAddr, locations: &str) -> String {
            client_max_body_size 0; proxy_request_buffering off; proxy_max_temp_file_size 0;
            location /gzip {{ gzip on; gzip_comp_level 2; gzip_vary on; proxy_pass http://task; }}
            location /large {{ proxy_pass http://{task}:{LARGE_PORT}; }}
+           location /socket {{
+             proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;
+             proxy_pass http://{task}:{WEB_PORT};
+           }}
            {locations}
          }}",
         port = NGINX.port
@@ -96,9 +101,11 @@ fn prepare_haproxy(lab: &Lab, task: IpAddr) -> Result<String> {
            bind :{port} ssl crt shop.pem alpn h2,http/1.1
            use_backend gzip if {{ path /gzip }}
            use_backend large if {{ path /large }}
+           use_backend socket if {{ path /socket }}
            default_backend plain
          backend plain\n server task {task}:{BACKEND_PORT}
          backend gzip\n compression algo gzip\n server task {task}:{BACKEND_PORT}
+         backend socket\n server task {task}:{WEB_PORT}
          backend large\n server task {task}:{LARGE_PORT}\n",
         port = HAPROXY.port
     );

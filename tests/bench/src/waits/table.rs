@@ -1,0 +1,92 @@
+//! The commands, pages and calls that are timed. `fleet` and `backups` time `init`, `upgrade` and
+//! `restore`, and `edit` times a release.
+
+/// The commands that only read, each with that of Docker which does the same, if there is one.
+pub(super) const READS: [(&str, &str); 32] = [
+    ("overview", ""),
+    ("doctor", ""),
+    ("events --since 1h --until 0s", "events --since 1h --until 0s"),
+    ("deploy --plan", ""),
+    ("rollback --plan", ""),
+    ("stack ls", "stack ls"),
+    ("stack ps app0", "stack ps app0"),
+    ("stack services app0", "stack services app0"),
+    ("stack history app0", ""),
+    ("stack logs --tail 100 app0", ""),
+    ("stack events app0", ""),
+    ("service ls", "service ls"),
+    ("service ps app0_web", "service ps app0_web"),
+    ("service inspect app0_web", "service inspect app0_web"),
+    ("service history app0_web", ""),
+    ("service logs app0_db", "service logs app0_db"),
+    ("logs --tail 100 app0_db", "service logs --tail 100 app0_db"),
+    ("exec app0_web /bin/busybox true", ""),
+    ("secret ls", "secret ls"),
+    ("secret inspect app0_key", "secret inspect app0_key"),
+    ("route ls", ""),
+    ("route logs", ""),
+    ("volume ls", "volume ls"),
+    ("volume ls --all-nodes", ""),
+    ("volume trash", ""),
+    ("backup ls", ""),
+    ("backup ls app0_db", ""),
+    ("node ls", "node ls"),
+    ("node inspect n2", "node inspect n2"),
+    ("node ps n2", "node ps n2"),
+    ("client ls", ""),
+    ("context ls", "context ls"),
+];
+
+/// Commands that change something, each with those that undo it.
+pub(super) const WRITES: [&[&str]; 5] = [
+    &["deploy"],
+    &["service scale app0_worker1=2", "service scale app0_worker1=1"],
+    &["secret create extra key", "secret rm extra"],
+    &["node update --label-add extra=1 n2", "node update --label-rm extra n2"],
+    &["update --task-history-limit 6", "update --task-history-limit 5"],
+];
+
+pub(super) const API_CALLS: [&str; 14] = [
+    "/info",
+    "/system/df",
+    "/containers/json?all=1",
+    "/images/json",
+    "/images/busybox:1/json",
+    "/networks",
+    "/networks/app0_default",
+    "/volumes",
+    "/nodes",
+    "/nodes/n2",
+    "/services?status=true",
+    "/services/app0_web",
+    "/tasks",
+    "/secrets",
+];
+
+/// `NODE` stands for the ID of a node. The overview has no path, and a query gives it a name.
+pub(super) const PAGES: [&str; 24] = [
+    "?overview",
+    "stacks",
+    "stacks/app0",
+    "stacks/app0/logs",
+    "stacks/app0/history",
+    "stacks/app0/events",
+    "services",
+    "services/app0_db",
+    "services/app0_db/logs",
+    "services/app0_db/settings",
+    "services/app0_db/history",
+    "jobs",
+    "nodes",
+    "nodes/NODE",
+    "containers",
+    "routes",
+    "routes/app0.test",
+    "networks",
+    "networks/app0_default",
+    "images",
+    "volumes",
+    "events",
+    "audit",
+    "search?q=app1",
+];

@@ -94,6 +94,18 @@ impl ControlApi {
         }
     }
 
+    /// The confinement with which a node saves volumes. It lacks the stacks that are closed to it.
+    pub fn confinement_for_saving(&self) -> Option<Confinement> {
+        let mut deployer = self.confinement()?.clone();
+        let state = self.store.state();
+        let mut own = Vec::from_iter(state.stacks().map(|stack| stack.name.clone()));
+        own.retain(|name| deployer.has_stack(name));
+        if own.extract_if(.., |name| self.check_masked(name).is_err()).count() > 0 {
+            deployer.stacks = own;
+        }
+        Some(deployer)
+    }
+
     /// The store ignores the case of names, so `shop` could find the history of `Shop`.
     fn has_namesake(&self, name: &str) -> bool {
         self.store.state().stack_by_name(name).is_some_and(|old| old.name != name)

@@ -134,7 +134,10 @@ impl ContainerRouter {
     ) -> Result<Target, Status> {
         let api = self.control.caught_up_api().await?;
         let confined = api.on_behalf_of(origin, &description.method);
-        description.confinement = confined.confinement().cloned();
+        description.confinement = match description.method.as_str() {
+            SAVE_VOLUMES => confined.confinement_for_saving(),
+            _ => confined.confinement().cloned(),
+        };
         let found = match (description.method.as_str(), header_text(headers, CONTAINER_KEY)?) {
             (WATCH_REQUESTS, None) => {
                 confined.find_node(header_text(headers, NODE_KEY)?.unwrap_or("self"))

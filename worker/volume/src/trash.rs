@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use types::Timestamp;
 use types::deployer::{CONFINED_LABEL, Confinement};
 use types::id::{OsRandom, RandomSource as _};
-use types::stack::STACK_LABEL;
+use types::stack::{COPIED_FROM_LABEL, STACK_LABEL};
 use types::volume_trash::{TrashEntry, TrashReason};
 
 pub(crate) use self::policy::Worth;
@@ -143,11 +143,14 @@ impl Trash {
     }
 
     fn new_record(&self, volume: &Volume, reason: TrashReason) -> Record {
+        // A copy may leave its stack before it is masked, and so still belongs to its source. No
+        // one saves it until then.
+        let source = volume.labels.get(COPIED_FROM_LABEL).filter(|_| reason != TrashReason::Saved);
         Record {
             entry: TrashEntry {
                 id: hex::encode(&OsRandom.bytes()[..ID_BYTES]),
                 volume: volume.name.clone(),
-                stack: volume.labels.get(STACK_LABEL).cloned(),
+                stack: source.or(volume.labels.get(STACK_LABEL)).cloned(),
                 reason,
                 created_at: Timestamp::now(),
                 ..TrashEntry::default()

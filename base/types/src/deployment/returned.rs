@@ -105,6 +105,12 @@ pub struct ReturnOrder {
 }
 
 impl ReturnOrder {
+    /// The label for the volumes that it fills with the data of another stack.
+    #[must_use]
+    pub fn source_label(&self) -> Option<(String, String)> {
+        Some((crate::stack::COPIED_FROM_LABEL.to_owned(), self.source.clone()?))
+    }
+
     /// The node whose trash has the copies. `None` for a snapshot.
     #[must_use]
     pub fn trash_node(&self) -> Option<NodeId> {

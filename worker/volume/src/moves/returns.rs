@@ -101,7 +101,7 @@ impl VolumeStore {
                     (Duplicate::Independent, None)
                 }
             };
-            let dirs = self.create_duplicate(&incoming, name, former)?;
+            let dirs = self.create_duplicate(&incoming, order, name, former)?;
             self.fill(&mut input, index, kind, dirs, stop)?;
             linked.extend((kind == Duplicate::Linked).then(|| name.clone()));
         }
@@ -147,16 +147,19 @@ impl VolumeStore {
     fn create_duplicate(
         &self,
         incoming: &Incoming,
+        order: &ReturnOrder,
         name: &str,
         former: Option<Volume>,
     ) -> Result<(PathBuf, PathBuf), Error> {
         let present = self.shared.lock().volumes.get(name).cloned();
+        let mut volume = present.or(former).unwrap_or_else(|| Volume::new(NewVolume::default()));
+        volume.labels.extend(order.source_label());
         let staged_name = restored_name(name, incoming.id);
         let path = incoming.create_fenced(Volume {
             name: staged_name.clone(),
             imported_at: Some(Timestamp::now().0),
             owners: OwnerRecord::default(),
-            ..present.or(former).unwrap_or_else(|| Volume::new(NewVolume::default()))
+            ..volume
         })?;
         Ok((path, self.shared.directory.create_replaced(&staged_name)?))
     }

@@ -97,8 +97,10 @@ fn from_snapshot(draft: &Draft<'_>, order: ReturnOrder) -> Result<VolumeMove, Er
     let id = draft.api.new_move_id();
     let mut moving = scheduler::plan_restore(&draft.state, &request, id, draft.now)
         .map_err(|problem| failure(&problem))?;
-    let restore = moving.restore.as_mut().filter(|_| moving.id == id);
-    restore.ok_or_else(|| failure("another restore has not ended"))?.stack_return = Some(order);
+    let own = moving.restore.as_mut().filter(|_| moving.id == id);
+    let restore = own.ok_or_else(|| failure("another restore has not ended"))?;
+    restore.volumes.iter_mut().for_each(|volume| volume.labels.extend(order.source_label()));
+    restore.stack_return = Some(order);
     Ok(moving)
 }
 

@@ -122,6 +122,9 @@ fn check_copy(lab: &Lab, team: &Laptop) {
 
     write_file(lab, "shop_db", "echo > /data/go; echo later > /data/other");
     team.run("stack copy --yes --accept unmasked shop shop-staging");
+    // The trash has the data from before the first copy, and that copy, which may not be masked.
+    let replaced = |user: &Laptop| user.run("volume trash").matches("replaced by").count();
+    assert_eq!([replaced(team), replaced(&developer)], [2, 1]);
     assert_eq!(
         team.run("exec shop-staging_db busybox cat /data/row /data/other"),
         "masked\nlater\n"

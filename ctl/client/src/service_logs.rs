@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use futures::future::join_all;
 use itertools::Itertools as _;
 use proto::control::{GetServiceRequest, ServiceLogsRequest, ServiceLogsResponse};
 use proto::logs::{LogLine, LogOptions, LogStream};
@@ -77,12 +78,17 @@ fn parse_tail(text: &str) -> Result<Tail, String> {
     }
 }
 
+/// The logs that the managers are sending.
+pub struct Opened {
+    batches: Streaming<ServiceLogsResponse>,
+    names: Names,
+}
+
 impl Logs {
     pub async fn run(self, host: &Host) -> Result<(), Error> {
         let options = self.options()?;
         let connection = host.connect().await?;
-        let batches = self.open(&connection, options).await?;
-        self.print_all(&connection, batches).await
+        self.print_all(&connection, self.open(&connection, options).await?).await
     }
 
     /// The same flags for other services or tasks.
@@ -124,17 +130,18 @@ impl Logs {
         &self,
         connection: &Connection,
         options: LogOptions,
-    ) -> Result<Streaming<ServiceLogsResponse>, Error> {
+    ) -> Result<Opened, Error> {
         let request = ServiceLogsRequest { keys: self.keys.clone(), options: Some(options) };
-        Ok(connection.control().service_logs(request).await?)
+        let mut names = Names::default();
+        // A name that is missing afterward is looked up with its line, which also reports errors.
+        let read_ahead = async { self.raw || names.read(connection, &self.keys).await.is_ok() };
+        let control = connection.control();
+        let (batches, _) = tokio::join!(control.service_logs(request), read_ahead);
+        Ok(Opened { batches: batches?, names })
     }
 
-    pub async fn print_all(
-        &self,
-        connection: &Connection,
-        mut batches: Streaming<ServiceLogsResponse>,
-    ) -> Result<(), Error> {
-        let mut names = Names::default();
+    pub async fn print_all(&self, connection: &Connection, opened: Opened) -> Result<(), Error> {
+        let Opened { mut batches, mut names } = opened;
         while let Some(batch) = batches.message().await? {
             for line in batch.lines {
                 let origin = if self.raw {
@@ -221,7 +228,7 @@ pub fn fixed_width(at: Timestamp) -> String {
 #[derive(Debug, Default)]
 struct Names {
     tasks: BTreeMap<String, String>,
-    /// The services of removed tasks.
+    /// For the lines of removed tasks.
     services: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
     /// The width to which origins are padded: the length of the longest one so far.
@@ -238,38 +245,46 @@ impl Names {
     }
 
     async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
-        let control = connection.control();
-        if !self.nodes.contains_key(&line.node_id) {
-            for view in connection.list_nodes().await? {
-                self.nodes.insert(view.node.id.to_string(), view.node.hostname());
-            }
-            // A removed node is shown by its ID. The entry also prevents further lookups.
-            self.nodes.entry(line.node_id.clone()).or_insert_with(|| line.node_id.clone());
+        let LogLine { service_id, task_id, node_id, .. } = line;
+        let is_removed = line.slot.is_some();
+        let has_name = self.tasks.contains_key(task_id)
+            || (is_removed && self.services.contains_key(service_id));
+        if has_name && self.nodes.contains_key(node_id) {
+            return Ok(());
         }
-        if line.slot.is_some() {
-            if !self.services.contains_key(&line.service_id) {
-                let request = GetServiceRequest { key: line.service_id.clone() };
-                let response = control.get_service(request).await.ok();
-                let name = match response.and_then(|response| response.into_view().ok()) {
-                    Some(view) => view.service.spec.name.clone(),
-                    None => short_id(&line.service_id).to_owned(),
-                };
-                self.services.insert(line.service_id.clone(), name);
+        self.read(connection, std::slice::from_ref(service_id)).await?;
+        // What is removed or unreadable is shown by its ID. The entries also prevent further lookups.
+        self.nodes.entry(node_id.clone()).or_insert_with(|| node_id.clone());
+        let entry = if is_removed {
+            self.services.entry(service_id.clone())
+        } else {
+            self.tasks.entry(task_id.clone())
+        };
+        entry.or_insert_with(|| short_id(service_id).to_owned());
+        Ok(())
+    }
+
+    /// Adds the nodes, and those of the services that exist, with their tasks.
+    #[boxed::local_future]
+    async fn read(&mut self, connection: &Connection, services: &[String]) -> Result<(), Error> {
+        let control = connection.control();
+        let reads = services.iter().map(async |key| {
+            let service = control.get_service(GetServiceRequest { key: key.clone() });
+            tokio::join!(service, connection.list_tasks(vec![key.clone()]))
+        });
+        let (nodes, found) = tokio::join!(connection.list_nodes(), join_all(reads));
+        for view in nodes? {
+            self.nodes.insert(view.node.id.to_string(), view.node.hostname());
+        }
+        for (response, tasks) in found {
+            let (Ok(response), Ok(tasks)) = (response, tasks) else { continue };
+            let service = response.into_view()?.service;
+            // Only a terminal names the candidates of a canary, as in `service ps`.
+            let trial = output::terminal_width().map(|_| &service);
+            for task in tasks {
+                self.tasks.insert(task.id.to_string(), report::tasks::name(trial, &task));
             }
-        } else if !self.tasks.contains_key(&line.task_id) {
-            let service_request = GetServiceRequest { key: line.service_id.clone() };
-            // The tasks of a removed or unreadable service get the fallback name below.
-            if let Ok(response) = control.get_service(service_request).await {
-                // Only a terminal names the candidates of a canary, as in `service ps`.
-                let view = response.into_view().ok().filter(|_| output::terminal_width().is_some());
-                let service = view.map(|view| view.service);
-                for task in connection.list_tasks(vec![line.service_id.clone()]).await? {
-                    self.tasks
-                        .insert(task.id.to_string(), report::tasks::name(service.as_ref(), &task));
-                }
-            }
-            let fallback_name = || short_id(&line.service_id).to_owned();
-            self.tasks.entry(line.task_id.clone()).or_insert_with(fallback_name);
+            self.services.insert(service.id.to_string(), service.spec.name);
         }
         Ok(())
     }

@@ -26,10 +26,13 @@ impl Logs {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let options = self.logs.options()?;
         let connection = host.connect().await?;
-        match self.logs.open(&connection, options).await {
-            Ok(batches) => {
-                self.reject_ambiguous_names(&connection).await?;
-                self.logs.print_all(&connection, batches).await
+        let opening = self.logs.open(&connection, options);
+        let (opened, is_unambiguous) =
+            tokio::join!(opening, self.reject_ambiguous_names(&connection));
+        match opened {
+            Ok(opened) => {
+                is_unambiguous?;
+                self.logs.print_all(&connection, opened).await
             }
             // If the managers refuse, for example without a leader, this node still has the logs of
             // its own containers. They are read in turn, so only one can be followed.

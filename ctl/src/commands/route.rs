@@ -183,20 +183,13 @@ pub(crate) fn lacks_certificate(
 }
 
 /// Prints a warning for each route of these services that lacks a valid certificate.
-pub(crate) async fn warn_of_certificates(
-    connection: &Connection,
-    specs: &[ServiceSpec],
-) -> Result<(), Error> {
-    if !specs.iter().any(ServiceSpec::has_routes) {
-        return Ok(());
-    }
+pub(crate) fn warn_of_certificates(routes: &[RouteStatus], specs: &[ServiceSpec]) {
     let now = Timestamp::now();
-    for status in without_certificate(connection, specs, now).await? {
+    for status in routes.iter().filter(|status| lacks_certificate(status, specs, now)) {
         let host = &status.route.host;
-        let state = certificate(&status, now);
+        let state = certificate(status, now);
         output::note(format!("warning: {host} has no certificate ({state})"));
     }
-    Ok(())
 }
 
 /// Waits until each route of these services has a valid certificate. Fails as soon as an order
@@ -205,7 +198,7 @@ pub(crate) async fn wait_for_certificates(
     connection: &Connection,
     specs: &[ServiceSpec],
 ) -> Result<(), Error> {
-    if !specs.iter().any(ServiceSpec::has_routes) {
+    if specs.iter().flat_map(ServiceSpec::routes).all(|route| route.tls == Tls::Off) {
         return Ok(());
     }
     let mut is_announced = false;

@@ -8,7 +8,7 @@ use crate::rounds::{insert_sorted, is_larger_better, median};
 
 /// The measurements that produce the results in [`COMPARISONS`] and the README. They run by default.
 pub(crate) const DEFAULT_NAMES: &str = "tasks heal failover nodefail commands job crowd memory idle \
-    store throughput encrypted cp build edit fanout proxy tenfold full";
+    store throughput encrypted cp build edit fanout proxy connections waits tenfold full";
 
 #[derive(Clone, Copy)]
 enum Bound {

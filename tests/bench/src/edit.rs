@@ -7,8 +7,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use harness::clients::Client;
+use harness::docker::Docker;
 use harness::site::Site;
-use harness::{Lab, Programs, busybox, run, words};
+use harness::{Lab, LabOptions, Programs, busybox, dockerd, run, words};
 
 use crate::results::{Results, measure_seconds};
 use crate::{SwarmSize, busybox_swarm};
@@ -21,6 +23,7 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/example
 const HOST: &str = "shop.example.com";
 /// The edited page. It prints the number of the edit and the host name of the replica.
 const PAGE: &str = "/cgi-bin/edit.cgi";
+const BUILD_BASE: &str = "build -q --file base --tag busybox:1.37 .";
 const BUILD: &str = "build -q --tag shop:1 .";
 const DEPLOY: &str = "deploy -q --wait-timeout 2m";
 
@@ -28,8 +31,15 @@ const DEPLOY: &str = "deploy -q --wait-timeout 2m";
 /// database, and the edited page does not use it.
 const OVERRIDE: &str = "
 services:
-  web: {deploy: {labels: {swarm.route: 'shop.example.com,port=8080,tls=off'}}}
+  web: {build: ., deploy: {labels: {swarm.route: 'shop.example.com,port=8080,tls=off'}}}
   db: {image: 'busybox:1.37', command: sleep 1000}
+";
+
+/// Compose has no templates in configs, and its engine does not see the files of the client.
+const FOR_COMPOSE: &str = "
+services: {db: {configs: !reset []}}
+configs: !reset {}
+secrets: {db_password: !override {environment: PASSWORD}}
 ";
 
 /// A copy of the example, and the swarm that runs it.
@@ -61,9 +71,40 @@ pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> 
     Ok(())
 }
 
+/// The same edit with Docker on one machine, until `compose up --build` has started the replicas.
+pub(crate) fn with_docker(programs: &Programs, results: &mut Results) -> Result<()> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    let index = lab.add_node()?;
+    dockerd::start(lab.node(index), &[])?;
+    dockerd::import(lab.node(index), "busybox:1", &busybox::archive(&[])?, &[])?;
+    let docker =
+        Docker::with(lab.node(index), Client::Cli29, &[Client::Compose, Client::DebianBuildx]);
+    let docker = docker.context("failed to download Docker's clients")?;
+    let shop = Shop::copy(lab)?;
+    fs::write(shop.dir.join("docker.yaml"), FOR_COMPOSE)?;
+    let in_shop = |line: &str| {
+        run(docker.command(&words(line)).env("PASSWORD", "password").current_dir(&shop.dir))
+    };
+    let up = "compose -f compose.yaml -f compose.override.yaml -f docker.yaml up -d --build";
+    for command in [BUILD_BASE, BUILD, up] {
+        in_shop(command)?;
+    }
+    let runs =
+        (1..=RUNS).map(|number| measure_seconds(|| shop.edit(number).and_then(|()| in_shop(up))));
+    results.add_peer("edit.served", "s", runs.collect::<Result<_>>()?);
+    Ok(())
+}
+
 impl Shop {
     fn deploy(programs: &Programs) -> Result<Self> {
-        let lab = busybox_swarm(programs, SwarmSize { managers: 1, workers: 2 })?;
+        let shop = Self::copy(busybox_swarm(programs, SwarmSize { managers: 1, workers: 2 })?)?;
+        for command in [BUILD_BASE, BUILD, DEPLOY] {
+            shop.ctl(command)?;
+        }
+        Ok(shop)
+    }
+
+    fn copy(lab: Lab) -> Result<Self> {
         let shop = Self { dir: lab.dir().join("shop"), lab };
         run(Command::new("cp").args(["-r", EXAMPLE]).arg(&shop.dir))?;
         let install = serde_json::json!([busybox::PROGRAM, "--install", "-s", "/bin"]);
@@ -71,9 +112,6 @@ impl Shop {
         fs::write(shop.dir.join("compose.override.yaml"), OVERRIDE)?;
         fs::write(shop.dir.join("db_password"), "password\n")?;
         shop.edit(0)?;
-        for command in ["build -q --file base --tag busybox:1.37 .", BUILD, DEPLOY] {
-            shop.ctl(command)?;
-        }
         Ok(shop)
     }
 
@@ -88,7 +126,7 @@ impl Shop {
         Ok(fs::write(self.dir.join(format!("app/site{PAGE}")), script)?)
     }
 
-    /// Edits, builds and deploys the shop, and meanwhile requests the page through the manager.
+    /// Edits and deploys the shop, which builds it, and meanwhile requests the page through the manager.
     /// The edit is served once each new replica has answered, and no old one answers anymore.
     fn release(&self, number: usize) -> Result<Release> {
         let site = Site::http(HOST);
@@ -96,10 +134,8 @@ impl Shop {
         let started = Instant::now();
         self.edit(number)?;
         std::thread::scope(|scope| {
-            let commands = scope.spawn(|| {
-                self.ctl(BUILD)?;
-                self.ctl(DEPLOY).map(|()| started.elapsed().as_secs_f64())
-            });
+            let commands =
+                scope.spawn(|| self.ctl(DEPLOY).map(|()| started.elapsed().as_secs_f64()));
             let mut new_pages = BTreeSet::new();
             let mut last_change = Duration::ZERO;
             let mut failed_requests = 0;

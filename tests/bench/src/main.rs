@@ -92,7 +92,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement { name: "start", peer: None, run: start::containers },
     Measurement { name: "run", peer: None, run: run::measure_containers },
     Measurement { name: "stacks", peer: None, run: stacks::config_and_deploy },
-    Measurement { name: "edit", peer: None, run: edit::measure },
+    Measurement { name: "edit", peer: Some(edit::with_docker), run: edit::measure },
     Measurement { name: "saving", peer: None, run: saving::measure },
     Measurement { name: "address", peer: None, run: address::measure },
     Measurement { name: "members", peer: None, run: members::measure },

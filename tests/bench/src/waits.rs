@@ -61,6 +61,10 @@ pub(crate) fn measure(programs: &Programs, results: &mut Results) -> Result<()> 
 /// Deploys the projects. The first one also gets a history and snapshots.
 fn fill(lab: &Lab, laptop: &Laptop<'_>, size: Size) -> Result<()> {
     let storage = Storage::in_directory(lab)?.context("restic is missing")?;
+    // The lab has no DNS server, for which `doctor` would wait.
+    let hosts =
+        (0..size.stacks()).map(|stack| format!("{} app{stack}.test\n", lab.node(0).address()));
+    std::fs::write(lab.node(0).own_etc()?.join("hosts"), String::from_iter(hosts))?;
     for stack in 0..size.stacks() {
         projects::write(&laptop.dir(stack), size, 0)?;
         harness::run(
@@ -138,24 +142,15 @@ fn time_api(node: &Node, size: Size, mut add: impl FnMut(&str, Vec<f64>)) -> Res
     Ok(())
 }
 
-/// Times the first response for each page, while the browser shows one that needs little.
+/// Times each page from the start of its loading until the browser has received its live updates.
 fn time_pages(lab: &Lab, size: Size, results: &mut Results) -> Result<()> {
     let extra_ca = None;
     let browser = Browser::start(lab, extra_ca)?;
     let dashboard = Dashboard::of_socket(lab, &browser, &lab.node(0).socket())?;
-    dashboard.open("secrets")?;
     let node = lab.node(0).try_run("node inspect -f {{.ID}} n2")?;
     for page in PAGES {
-        let address = format!("{}{}", dashboard.base, page.replace("NODE", node.trim()));
-        let time = browser.evaluate(&format!(
-            "(async () => {{
-               const start = performance.now(), response = await fetch('{address}');
-               await response.text();
-               return response.ok && performance.now() - start;
-             }})()"
-        ))?;
-        let time = time.as_f64().with_context(|| format!("the page {page:?} has failed"))?;
-        results.add(&format!("{}.page_{}", size.name, label(page)), "ms", vec![time]);
+        let runs = repeat(|| dashboard.open(&page.replace("NODE", node.trim())))?;
+        results.add(&format!("{}.page_{}", size.name, label(page)), "ms", vec![median_of(runs)]);
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ pub(super) async fn check_managers(channel: Channel) -> Result<(), Status> {
 }
 
 /// A manager that is down serves no request. The others refuse a new feature while it is a member.
-fn check_levels(managers: &[NodeView]) -> Result<(), Status> {
+pub(super) fn check_levels(managers: &[NodeView]) -> Result<(), Status> {
     let running = managers.iter().filter(|view| view.node.status.state != NodeState::Down);
     let mut nodes = running.map(|view| &view.node);
     match nodes.find(|node| of_node(node).is_some_and(|level| level < FEATURE_LEVEL)) {

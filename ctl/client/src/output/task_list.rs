@@ -50,25 +50,32 @@ pub struct TaskListOptions {
 }
 
 impl TaskListOptions {
-    /// Fetches and prints the tasks of these services, or on these nodes.
+    /// Fetches and prints the tasks that any of the requests selects. One that fails, as for a
+    /// missing service, does not hide the tasks of the others.
     pub async fn print(
         &self,
         connection: &Connection,
-        services: Vec<String>,
-        node_keys: Vec<String>,
+        requests: impl IntoIterator<Item = ListTasksRequest>,
     ) -> Result<(), Error> {
-        let request = ListTasksRequest {
-            services,
-            nodes: node_keys,
-            filters: checked(&self.list.filters, filter::TASK)?,
+        let filters = checked(&self.list.filters, filter::TASK)?;
+        let list = async |request| {
+            let request = ListTasksRequest { filters: filters.clone(), ..request };
+            Ok(connection.control().list_tasks(request).await?.into_tasks()?)
         };
-        let tasks = connection.control().list_tasks(request).await?.into_tasks()?;
         let is_for_people = is_for_people(self.list.format.as_ref());
-        let nodes = Nodes::fetch(connection, is_for_people).await?;
-        let trials = trials(connection).await?;
-        let rows =
-            self.rows(tasks, &Context { nodes, trials, now: Timestamp::now(), is_for_people });
-        self.list.print(&COLUMNS, rows)
+        let (lists, nodes, trials) = tokio::join!(
+            futures::future::join_all(requests.into_iter().map(list)),
+            Nodes::fetch(connection, is_for_people),
+            trials(connection)
+        );
+        let (lists, errors): (Vec<_>, Vec<Error>) = lists.into_iter().partition_result();
+        if !lists.is_empty() {
+            let tasks = lists.into_iter().flatten().unique_by(|task: &Task| task.id).collect();
+            let now = Timestamp::now();
+            let context = Context { nodes: nodes?, trials: trials?, now, is_for_people };
+            self.list.print(&COLUMNS, self.rows(tasks, &context))?;
+        }
+        Error::join(errors)
     }
 
     fn rows(&self, tasks: Vec<Task>, context: &Context) -> Vec<Row> {

@@ -48,8 +48,7 @@ pub(super) async fn print(
 ) -> Result<(), Error> {
     let format = flags.format.as_ref();
     let connection = host.connect().await?;
-    let nodes = node::nodes(&connection).await?;
-    let known = of_managers(&connection).await?;
+    let (nodes, known) = tokio::try_join!(node::nodes(&connection), of_managers(&connection))?;
     let views = known.iter().flat_map(|known| &known.volumes);
     let unlisted: RefCell<BTreeMap<_, _>> =
         RefCell::new(views.map(|view| ((view.node, view.name.clone()), view)).collect());

@@ -14,14 +14,15 @@ use crate::commands::route;
 
 /// Returns the number of nodes and the problems.
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
-    let (checks, nodes) = run_checks(connection).await?;
-    let stored = Box::pin(StoredObjects::read(connection, Purpose::Diagnosis)).await?;
+    let reading = Box::pin(StoredObjects::read(connection, Purpose::Diagnosis));
+    let ((checks, nodes), stored, logins) =
+        tokio::try_join!(run_checks(connection), reading, refused_logins(connection))?;
     let specs = stored.services.iter().map(|view| &view.service.spec);
     let found = [
         findings::nodes::findings(&checks, &nodes),
         stored.objects().of_workloads(Timestamp::now()),
         findings::deployers::findings(&stored.clients, specs, Timestamp::now()),
-        refused_logins(connection).await?,
+        logins,
     ];
     Ok((nodes.len(), found.concat()))
 }

@@ -3,7 +3,7 @@
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use findings::Objects;
-use futures::TryFutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use proto::control::{ClusterView, GetClusterRequest, ListClientsRequest};
 use proto::convert::{NodeView, ServiceView};
 use types::Task;
@@ -65,23 +65,22 @@ impl StoredObjects {
             let volumes = ctl_local::volume::all_nodes::of_managers(connection);
             tokio::try_join!(clients(connection), volumes)
         };
-        let (cluster, nodes, (services, tasks), routes, (clients, volumes), backups) = tokio::try_join!(
+        let (cluster, nodes, (services, tasks), routes, (clients, volumes), backups, failing) = tokio::try_join!(
             control.get_cluster(GetClusterRequest {}).err_into(),
             connection.list_nodes(),
             Box::pin(services_and_tasks),
             route_list,
             Box::pin(clients_and_volumes),
             backup::ls::list(connection),
+            route::failing(connection).map(Ok),
         )?;
-        let failing_routes =
-            if routes.routes.is_empty() { vec![] } else { route::failing(connection).await };
         Ok(Self {
             cluster: cluster.cluster.unwrap_or_default(),
             nodes,
             services,
             tasks,
             routes,
-            failing_routes,
+            failing_routes: failing,
             clients,
             backups,
             volumes,

@@ -37,9 +37,8 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let cluster = cluster_or_default(&connection).await;
-        let (views, errors) =
-            find_each(self.nodes, async |key| get_view(&connection, key).await).await;
+        let finding = find_each(self.nodes, async |key| get_view(&connection, key).await);
+        let (cluster, (views, errors)) = tokio::join!(cluster_or_default(&connection), finding);
         if self.pretty {
             let texts: Vec<_> = views.iter().map(pretty).collect();
             output::write(&texts.join("\n"))?;

@@ -4,7 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output::task_list::TaskListOptions;
-use proto::control::GetNodeRequest;
+use proto::control::ListTasksRequest;
 
 /// List tasks on one or more nodes, defaults to the current node
 #[derive(Args, Debug)]
@@ -21,24 +21,7 @@ pub(crate) struct Ps {
 
 impl Ps {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let connection = host.connect().await?;
-        let control = connection.control();
-        // A missing node does not hide the tasks of the others.
-        let mut existing_nodes = vec![];
-        let mut errors = vec![];
-        for key in self.nodes {
-            match control.get_node(GetNodeRequest { key: key.clone() }).await {
-                Ok(_) => existing_nodes.push(key),
-                Err(status) => errors.push(status.into()),
-            }
-        }
-        let any_service = vec![];
-        // An empty list of nodes would select the tasks of all nodes.
-        if !existing_nodes.is_empty()
-            && let Err(error) = self.list.print(&connection, any_service, existing_nodes).await
-        {
-            errors.push(error);
-        }
-        Error::join(errors)
+        let request = |key| ListTasksRequest { nodes: vec![key], ..Default::default() };
+        self.list.print(&host.connect().await?, self.nodes.into_iter().map(request)).await
     }
 }

@@ -176,13 +176,13 @@ pub(crate) async fn read(
     host: &str,
     follow: bool,
 ) -> Result<Reading, Error> {
-    let RouteList { routes, proxies, .. } = super::list(connection).await?;
+    let (RouteList { routes, proxies, .. }, mut nodes) =
+        tokio::try_join!(super::list(connection), ctl_client::flags::node::nodes(connection))?;
     let asked = LoggedRequest { host: host.to_owned(), ..LoggedRequest::default() };
     if !routes.iter().any(|status| host.is_empty() || asked.is_for(&status.route.host)) {
         let what = if host.is_empty() { "the swarm" } else { host };
         return Err(Error::Failed(format!("{what} has no route: see `swarmctl route ls`")));
     }
-    let mut nodes = ctl_client::flags::node::nodes(connection).await?;
     let targets = proxies.into_iter().map(|proxy| (take_id(&mut nodes, &proxy), proxy));
     let opening = targets.map(async |(id, proxy)| {
         let request = WatchRequestsRequest { host: host.to_owned(), follow };

@@ -4,7 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output::task_list::TaskListOptions;
-use proto::control::GetServiceRequest;
+use proto::control::ListTasksRequest;
 
 /// List the tasks of one or more services
 #[derive(Args, Debug)]
@@ -22,23 +22,7 @@ pub(crate) struct Ps {
 
 impl Ps {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let connection = host.connect().await?;
-        let control = connection.control();
-        // A missing service does not hide the tasks of the others.
-        let mut found = vec![];
-        let mut errors = vec![];
-        for key in self.services {
-            match control.get_service(GetServiceRequest { key: key.clone() }).await {
-                Ok(_) => found.push(key),
-                Err(status) => errors.push(status.into()),
-            }
-        }
-        let node_filter = vec![];
-        if !found.is_empty()
-            && let Err(error) = self.list.print(&connection, found, node_filter).await
-        {
-            errors.push(error);
-        }
-        Error::join(errors)
+        let request = |key| ListTasksRequest { services: vec![key], ..Default::default() };
+        self.list.print(&host.connect().await?, self.services.into_iter().map(request)).await
     }
 }

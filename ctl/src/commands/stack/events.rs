@@ -52,18 +52,23 @@ pub(crate) async fn read(
     stack: &str,
     period: RangeInclusive<Timestamp>,
 ) -> Result<(Vec<(Timestamp, String)>, Vec<Error>), Error> {
+    // In the request, 0 means no limit, and the stream only ends at the time `until`.
+    let [since, until] = [period.start().0, period.end().0.min(Timestamp::now().0)];
+    let request = WatchRequest { since: since.max(1), until: until.max(1), ..Default::default() };
+    let events = connection.events();
+    let (deployments, views, batches) = tokio::join!(
+        history::deployments(connection, Of::Stack(stack.to_owned())),
+        super::all_services(connection, stack),
+        events.watch(request)
+    );
+    let (deployments, views, mut batches) = (deployments?, views?, batches?);
+    let services = || views.iter().map(|view| &view.service);
     let mut lines = vec![];
-    for view in history::deployments(connection, Of::Stack(stack.to_owned())).await? {
+    for view in deployments {
         let is_service = false;
         let summary = report::changes::summary(&view, is_service);
         lines.push((view.created_at, format!("deployment {}: {summary}", view.number)));
     }
-    let views = super::all_services(connection, stack).await?;
-    let services = || views.iter().map(|view| &view.service);
-    // In the request, 0 means no limit, and the stream only ends at the time `until`.
-    let [since, until] = [period.start().0, period.end().0.min(Timestamp::now().0)];
-    let request = WatchRequest { since: since.max(1), until: until.max(1), ..Default::default() };
-    let mut batches = connection.events().watch(request).await?;
     let mut errors = vec![];
     while let Some(batch) = batches.message().await? {
         errors.extend((batch.missed > 0).then(|| Error::Failed("events are missing".to_owned())));

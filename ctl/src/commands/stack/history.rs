@@ -1,7 +1,7 @@
 //! `swarmctl stack history`
 
 use clap::Args;
-use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use proto::control::list_deployments_request::Of;
 
@@ -27,17 +27,17 @@ impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
-        self.flags.run(&connection, Of::Stack(name.clone())).await?;
-        if self.flags.is_table() {
-            // The history is complete without these warnings, so an error is ignored.
-            let _ = warn_of_certificates(&connection, &name).await;
+        let (printed, views, routes) = tokio::join!(
+            self.flags.run(&connection, Of::Stack(name.clone())),
+            super::all_services(&connection, &name),
+            route::list(&connection)
+        );
+        printed?;
+        // The history is complete without these warnings, so their errors are ignored.
+        if let (true, Ok(views), Ok(list)) = (self.flags.is_table(), views, routes) {
+            let specs = Vec::from_iter(views.into_iter().map(|view| view.service.spec));
+            route::warn_of_certificates(&list.routes, &specs);
         }
         Ok(())
     }
-}
-
-async fn warn_of_certificates(connection: &Connection, stack: &str) -> Result<(), Error> {
-    let views = super::all_services(connection, stack).await?;
-    let specs: Vec<_> = views.into_iter().map(|view| view.service.spec).collect();
-    route::warn_of_certificates(connection, &specs).await
 }

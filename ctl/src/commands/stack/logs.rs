@@ -25,6 +25,7 @@ pub(crate) struct Logs {
 
 impl Logs {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let options = self.logs.options()?;
         let stacks = match self.logs.keys() {
             [] => vec![self.environment.default_name(host).await?],
             names => names.to_vec(),
@@ -35,6 +36,7 @@ impl Logs {
         for stack in &stacks {
             services.extend(service_ids(&connection, stack).await?);
         }
-        self.logs.with_keys(services).run(host).await
+        let logs = self.logs.with_keys(services);
+        logs.print_all(&connection, logs.open(&connection, options).await?).await
     }
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
 use ctl_client::output::task_list::TaskListOptions;
+use proto::control::ListTasksRequest;
 
 use super::files::StackName;
 use super::service_ids;
@@ -25,7 +26,6 @@ impl Ps {
         let name = self.stack.resolve(host).await?;
         let connection = host.connect().await?;
         let services = service_ids(&connection, &name).await?;
-        let no_node_filter = vec![];
-        self.list.print(&connection, services, no_node_filter).await
+        self.list.print(&connection, [ListTasksRequest { services, ..Default::default() }]).await
     }
 }

@@ -2,7 +2,6 @@
 //! key authorization) or the response of a task.
 
 use std::convert::Infallible;
-use std::io::Cursor;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,8 +14,6 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
-use tokio::io::AsyncReadExt as _;
 
 use crate::access_log::Pending;
 use crate::activity::OpenRequest;
@@ -29,6 +26,7 @@ use crate::headers::{self, Origin};
 use crate::login::Logins;
 use crate::redirect::{self, Visit};
 use crate::refusal::Refusal;
+use crate::relay::relay;
 use crate::routes::{Host, Route, Routes};
 use crate::state::State;
 use crate::task::Task;
@@ -395,16 +393,6 @@ async fn from_task(
         forward.state.compressors.apply(&mut response);
     }
     Ok(response)
-}
-
-/// Copies bytes between upgraded connections. The request stays open as long as `download` lives.
-/// Either side may end the connection in any way, which is `None`.
-async fn relay(upgrade: OnUpgrade, mut download: Download) -> Option<()> {
-    let mut client = TokioIo::new(upgrade.await.ok()?);
-    let (first_bytes, task) = download.link()?.upgraded()?;
-    let (reader, writer) = tokio::io::split(task);
-    let mut whole_task = tokio::io::join(Cursor::new(first_bytes).chain(reader), writer);
-    tokio::io::copy_bidirectional(&mut client, &mut whole_task).await.map(drop).ok()
 }
 
 /// The response for a refusal. `route` is `None` if the request was refused before it had one.

@@ -29,6 +29,7 @@ mod privileges;
 pub mod process;
 mod redirect;
 pub mod refusal;
+mod relay;
 pub mod routes;
 mod socket;
 mod state;

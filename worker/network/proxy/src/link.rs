@@ -203,7 +203,7 @@ impl Link {
     }
 
     /// After the status 101: the bytes that have followed the head, and the socket.
-    pub(crate) fn upgraded(&mut self) -> Option<(Bytes, &mut Stream)> {
+    pub(crate) fn upgraded(&mut self) -> Option<(Vec<u8>, &mut Stream)> {
         let Protocol::Http1(connection) = &mut self.protocol else { return None };
         Some(connection.upgraded())
     }

@@ -101,8 +101,10 @@ impl Connection {
         self.sender.take_unsent()
     }
 
-    pub(super) fn upgraded(&mut self) -> (Bytes, &mut Stream) {
-        (std::mem::take(&mut self.input), &mut self.stream)
+    /// Frees the buffer, which no further response needs.
+    pub(super) fn upgraded(&mut self) -> (Vec<u8>, &mut Stream) {
+        self.buffer = BytesMut::new();
+        (std::mem::take(&mut self.input).to_vec(), &mut self.stream)
     }
 
     pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response<()>, Error>> {

@@ -34,16 +34,22 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("mesh.idle_follower", CostsAtMost(1.0), "6.5"),
     ("mesh.idle_leader", CostsAtMost(1.0), "9.4"),
     ("cpu.idle_swarm", CostsAtMost(2.0), "cpu.idle_swarm.floor"),
+    ("cpu.idle_swarm", AtLeast(1.5), "peer.cpu.idle_swarm"),
     ("cp.rate", AtLeast(0.8), "cp.tls_between_files"), // The same copy without daemons.
     ("tasks100.cpu_per_task", CostsAtMost(1.3), "tasks100.kernel_per_task"),
     ("buildx.one_changed", AtLeast(1.0), "buildkit.one_changed"),
     ("swarm-proxy.wrk", AtLeast(1.0), "best-peer.wrk"),
     ("swarm-proxy.h2load", AtLeast(1.0), "best-peer.h2load"),
+    ("swarm-proxy.wrk.cpu", AtLeast(1.0), "best-peer.wrk.cpu"),
+    ("swarm-proxy.h2load.cpu", AtLeast(1.0), "best-peer.h2load.cpu"),
+    ("swarm-proxy.idle", AtLeast(1.0), "haproxy.idle"),
+    ("swarm-proxy.websocket", AtLeast(1.0), "haproxy.websocket"),
     ("swarm-proxy.gzip.wrk", AtLeast(1.0), "best-peer.gzip.wrk"),
     ("swarm-proxy.handshakes", AtLeast(1.0), "best-peer.handshakes"),
     ("swarm-proxy.download", AtLeast(1.0), "best-peer.download"),
     ("swarm-proxy.upload", AtLeast(1.0), "best-peer.upload"),
     ("swarm-proxy.p99", AtLeast(1.0), "best-peer.p99"),
+    ("store1.create_1_client", AtLeast(1.0), "peer.store1.create_1_client"),
     ("store1.create_8_clients", AtLeast(3.0), "peer.store1.create_8_clients"),
     ("docker.run", AtLeast(5.0), "peer.docker.run"),
     ("run.one", CostsAtMost(2.0), "run.crun"),
@@ -55,7 +61,8 @@ const COMPARISONS: &[(&str, Bound, &str)] = &[
     ("logs.tail_of_100mb", CostsAtMost(1.2), "logs.tail_of_1mb"),
     ("build.one_changed", AtLeast(4.0), "buildkit.one_changed"),
     ("build.runs_elsewhere.max", CostsAtMost(1.0), "0.5"), // Seconds.
-    ("edit.served", CostsAtMost(1.0), "2.5"),              // Seconds.
+    ("edit.served", AtLeast(2.0), "peer.edit.served"),
+    ("large.deploy", AtLeast(2.0), "peer.large.deploy"),
     ("sessions1000.network_of_all_nodes", CostsAtMost(1.0), "1000"), // Milliseconds.
     // Ten times the nodes, services and containers.
     ("nodes50.deploy", CostsAtMost(12.0), "nodes5.deploy"),

@@ -14,7 +14,7 @@ mod returned;
 mod table;
 pub mod verdict;
 
-pub use self::returned::{DataReturn, ReturnOrder, ReturnedVolume, Saving};
+pub use self::returned::{COPIED_FROM_LABEL, DataReturn, ReturnOrder, ReturnedVolume, Saving};
 pub use self::table::{Effect, Event, Phase, TABLE};
 use crate::{ChangePlan, SecretBytes, Timestamp, Version};
 

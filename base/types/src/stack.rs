@@ -22,9 +22,6 @@ use crate::{
 /// Label that contains the name of the stack, on each of its objects, as in Docker.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// Label of a volume that has got the data of another stack, with the name of that stack.
-pub const COPIED_FROM_LABEL: &str = "swarm.copied-from";
-
 /// Label of a service that contains its image as written in the stack file, as in Docker.
 pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
 

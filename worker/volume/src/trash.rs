@@ -26,8 +26,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 use types::deployer::{CONFINED_LABEL, Confinement};
+use types::deployment::COPIED_FROM_LABEL;
 use types::id::{OsRandom, RandomSource as _};
-use types::stack::{COPIED_FROM_LABEL, STACK_LABEL};
+use types::stack::STACK_LABEL;
 use types::volume_trash::{TrashEntry, TrashReason};
 
 pub(crate) use self::policy::Worth;

@@ -5,6 +5,9 @@ use crate::stack::saving::WrittenData;
 use crate::volume_trash::TrashEntry;
 use crate::{Author, NodeId, Timestamp};
 
+/// Label of a volume that has got the data of another stack, with the name of that stack.
+pub const COPIED_FROM_LABEL: &str = "swarm.copied-from";
+
 /// The data that was saved just before a deployment of a stack.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Saving {
@@ -108,7 +111,7 @@ impl ReturnOrder {
     /// The label for the volumes that it fills with the data of another stack.
     #[must_use]
     pub fn source_label(&self) -> Option<(String, String)> {
-        Some((crate::stack::COPIED_FROM_LABEL.to_owned(), self.source.clone()?))
+        Some((COPIED_FROM_LABEL.to_owned(), self.source.clone()?))
     }
 
     /// The node whose trash has the copies. `None` for a snapshot.

@@ -38,7 +38,7 @@ use crate::connection::consent::Consent;
 use crate::connection::context::managers::KnownFile;
 use crate::connection::context::{self, ContextStore, Document};
 use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT, SshHost};
-use crate::connection::level::{CheckedChannel, check_managers};
+use crate::connection::level::{CheckedChannel, check_levels, check_managers};
 use crate::connection::ssh::{Audience, Login, SharedSsh, SshStream};
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
@@ -321,6 +321,11 @@ impl Connection {
     pub async fn check_release(&self) -> Result<(), Error> {
         self.level_check.get_or_try_init(|| check_managers(self.channel.clone())).await?;
         Ok(())
+    }
+
+    /// Spares the first change its request for this list, unless it has made one already.
+    fn note_levels(&self, managers: &[proto::convert::NodeView]) {
+        let _ = check_levels(managers).map(|()| self.level_check.set(()));
     }
 
     /// The kinds of risks that the user has accepted in advance.

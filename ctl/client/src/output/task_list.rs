@@ -75,7 +75,7 @@ impl TaskListOptions {
             let context = Context { nodes: nodes?, trials: trials?, now, is_for_people };
             self.list.print(&COLUMNS, self.rows(tasks, &context))?;
         }
-        Error::join(errors)
+        Error::join(errors.into_iter().unique_by(Error::to_string).collect())
     }
 
     fn rows(&self, tasks: Vec<Task>, context: &Context) -> Vec<Row> {

@@ -14,9 +14,10 @@ use crate::commands::route;
 
 /// Returns the number of nodes and the problems.
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<NamedFinding>), Error> {
+    // This comes first, so that the audit log has only one refusal for a key without the right.
+    let (checks, nodes) = run_checks(connection).await?;
     let reading = Box::pin(StoredObjects::read(connection, Purpose::Diagnosis));
-    let ((checks, nodes), stored, logins) =
-        tokio::try_join!(run_checks(connection), reading, refused_logins(connection))?;
+    let (stored, logins) = tokio::try_join!(reading, refused_logins(connection))?;
     let specs = stored.services.iter().map(|view| &view.service.spec);
     let found = [
         findings::nodes::findings(&checks, &nodes),

@@ -7,6 +7,7 @@ use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
 use ctl_client::error::Error;
 use ctl_client::output;
+use futures::TryFutureExt as _;
 use proto::control::list_deployments_request::Of;
 use proto::events::WatchRequest;
 use report::events::{Weight, sentence};
@@ -56,12 +57,11 @@ pub(crate) async fn read(
     let [since, until] = [period.start().0, period.end().0.min(Timestamp::now().0)];
     let request = WatchRequest { since: since.max(1), until: until.max(1), ..Default::default() };
     let events = connection.events();
-    let (deployments, views, batches) = tokio::join!(
+    let (deployments, views, mut batches) = tokio::try_join!(
         history::deployments(connection, Of::Stack(stack.to_owned())),
         super::all_services(connection, stack),
-        events.watch(request)
-    );
-    let (deployments, views, mut batches) = (deployments?, views?, batches?);
+        events.watch(request).err_into()
+    )?;
     let services = || views.iter().map(|view| &view.service);
     let mut lines = vec![];
     for view in deployments {

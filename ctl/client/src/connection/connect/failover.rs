@@ -35,7 +35,7 @@ use crate::connection::context::managers::{
 };
 use crate::connection::daemon_address::SshHost;
 use crate::connection::ssh::{Audience, Login, Patience, REUSE_TIMEOUT, SharedSsh};
-use crate::connection::{level, stale};
+use crate::connection::stale;
 use crate::error::Error;
 use crate::output;
 
@@ -304,10 +304,7 @@ pub(super) async fn learn(connection: &Connection, file: &KnownFile) {
     let Ok(Ok((node, managers))) = timeout(LIST_TIMEOUT, list_managers(connection)).await else {
         return;
     };
-    if level::check_levels(&managers).is_ok() {
-        // The first change then needs no request for the same list, unless it has made one already.
-        let _ = connection.level_check.set(());
-    }
+    connection.note_levels(&managers);
     file.change(|known| {
         known.managers = to_known(&managers);
         if !connection.is_remote() {

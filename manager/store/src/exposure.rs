@@ -118,19 +118,31 @@ impl<'s> Versions<'s> {
         let opens = |route: &Route| {
             route.redirect.is_none() && serving(staying.iter(), &route.host, &route.path).is_none()
         };
-        let is_new =
-            |port: &PublishedPort| !spec.endpoint.ports.iter().any(|old| is_same_target(old, port));
-        let has_replacement = successors
-            .iter()
-            .any(|now| now.routes().iter().any(opens) || now.endpoint.ports.iter().any(is_new));
+        let is_new = |port: &&PublishedPort| {
+            !spec.endpoint.ports.iter().any(|old| is_same_target(old, port))
+        };
+        let new_routes = successors.iter().flat_map(|now| now.routes()).filter(opens);
+        let new_ports = successors.iter().flat_map(|now| &now.endpoint.ports).filter(is_new);
+        let new_targets = Vec::from_iter(
+            new_routes.map(|route| route.port).chain(new_ports.map(|port| port.target_port)),
+        );
+        let route_returns = |route: &Route| !opens(route) || new_targets.contains(&route.port);
+        let port_returns = |port: &PublishedPort| {
+            !self.present_forms(port, &successors).is_empty()
+                || new_targets.contains(&port.target_port)
+        };
+        // If nothing would lead to the service, the later version has probably changed its port.
+        let all_return = !new_targets.is_empty()
+            && !spec.routes().iter().any(|route| route.redirect.is_none() && route_returns(route))
+            && !spec.endpoint.ports.iter().any(port_returns);
         let (routes, removed_routes) =
-            spec.routes().into_iter().partition(|route| has_replacement || !opens(route));
+            spec.routes().into_iter().partition(|route| all_return || route_returns(route));
         let mut exposure = Exposure { routes, removed_routes, ..Exposure::default() };
         for port in &spec.endpoint.ports {
             let published = self.present_forms(port, &successors);
             if !spec.task.rules().keeps_ports_closed() {
                 exposure.ports.push(port.clone());
-            } else if published.is_empty() && !has_replacement {
+            } else if !all_return && !port_returns(port) {
                 exposure.removed_ports.push(port.clone());
             } else {
                 exposure.ports.push(narrowed(port, &published));
@@ -244,6 +256,9 @@ mod tests {
             ("web a.test; admin b.test 81>80", "web a.test", Some("web a.test; admin")),
             ("web a.test; admin a.test/admin", "web a.test; admin", Some("web a.test; admin")),
             ("web a.test b.test", "web a.test a.test/x", Some("web a.test")),
+            ("web a.test 5432>5432", "web a.test c.test", Some("web a.test")),
+            ("web 81>80 5432>5432", "web a.test,port=80", Some("web 81>80")),
+            ("web a.test b.test,port=9", "web a.test 81>80", Some("web a.test")),
             ("db 5432>5432", "db 5432>5432@lo", Some("db 5432>5432@lo")),
             ("db 5432>5432", "db 5433>5432@lo", Some("db 5432>5432@lo")),
             // The others return as they were.

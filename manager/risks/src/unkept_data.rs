@@ -150,6 +150,7 @@ enum Expected {
     External,
     Directory,
     Tmpfs,
+    Shared,
 }
 
 impl Expected {
@@ -159,7 +160,9 @@ impl Expected {
             let is_of_stack = options.labels.contains_key(STACK_LABEL);
             return Some(if is_of_stack { Self::Directory } else { Self::External });
         }
-        (is_named_volume(row.mount) && options.driver_config.is_tmpfs()).then_some(Self::Tmpfs)
+        let is_unbound = options.driver_config.binds_to_node() == Some(false);
+        let kind = if options.driver_config.is_tmpfs() { Self::Tmpfs } else { Self::Shared };
+        (is_named_volume(row.mount) && is_unbound).then_some(kind)
     }
 
     /// A tmpfs also counts as shared.
@@ -168,6 +171,7 @@ impl Expected {
             Self::External => volume.is_tmpfs,
             Self::Directory => volume.is_shared,
             Self::Tmpfs => !volume.is_shared,
+            Self::Shared => !volume.is_shared || volume.is_tmpfs,
         }
     }
 }
@@ -191,6 +195,11 @@ fn other_options(row: &Row<'_>) -> Option<Hazard> {
             "a tmpfs",
             "lasting data, which the next task may not have",
             "remove the driver options, or give the tmpfs another name",
+        ),
+        Expected::Shared => (
+            "shared storage",
+            "files that only this node has",
+            "copy them to the server with `swarmctl volume export`, and use a new volume name",
         ),
     };
     let past = row.past().iter().find(|past| {

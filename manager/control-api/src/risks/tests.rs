@@ -58,6 +58,9 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
                 let options = ["type", "device"].map(|key| (key.to_owned(), "tmpfs".to_owned()));
                 mount.unwrap().volume.driver_config.options.extend(options);
             }
+            "server" => {
+                _ = mount.unwrap().volume.driver_config.options.insert("type".into(), "nfs".into())
+            }
             "device" => {
                 let options = [("type", "none"), ("o", "bind"), ("device", "/srv/")];
                 let owned = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -170,6 +173,8 @@ async fn new_service_has_the_risks_of_its_plan_and_some_last() {
         ("ram:/d", "UnkeptData ram", false),
         ("ram:/d memory", "", false),
         ("nfs:/d own", "UnkeptData nfs", true),
+        ("nfs:/d own server d:/e own server", "", false),
+        ("old:/d own server", "UnkeptData old", true),
         ("d:/d 2", "SecondWriter d", true),
         ("d:/d many 2", "", false),
         ("d:/var/lib/d 2 spread", "SplitVolume d", false),

@@ -19,7 +19,7 @@ Usage: install.sh [--uninstall [--force]]
 Without options, the script installs swarm or upgrades it. Containers keep running during an upgrade.
 
 Options:
-  --uninstall  Leave the swarm and remove everything that swarm has created on this machine
+  --uninstall  Leave the swarm and remove all that swarm has created on this machine, except volumes
   --force      Also remove a manager. The swarm can lose quorum
 
 Environment variables:
@@ -525,8 +525,16 @@ uninstall() {
         rm -f "$docker_socket"
     fi
     # First the content, because the directory can be a link or a mount point.
-    rm -rf /var/lib/swarmd/* /var/lib/swarmd-upgrade /run/swarm /var/log/swarmd.log*
-    rm -rf /var/lib/swarmd 2> /dev/null || say "/var/lib/swarmd is empty, but still mounted"
+    for path in /var/lib/swarmd/*; do
+        if [ "${path##*/}" = volumes ] && find "$path/" -path '*/data/*' | grep -q .; then
+            say "kept the volumes and their trash: if you do not need them, remove $path"
+        else
+            rm -rf "$path"
+        fi
+    done
+    rm -rf /var/lib/swarmd-upgrade /run/swarm /var/log/swarmd.log*
+    [ -e /var/lib/swarmd/volumes ] || rm -rf /var/lib/swarmd 2> /dev/null ||
+        say "/var/lib/swarmd is empty, but still mounted"
     # It can contain other files.
     [ "$state_dir" = /var/lib/swarmd ] ||
         say "kept $state_dir, which contains images and volumes: remove it if you do not need them"

@@ -1,4 +1,4 @@
-//! `node rm ssh://…` and `install.sh --uninstall` delete a machine's programs and data. The slow tests
+//! `node rm ssh://…` and `install.sh --uninstall` delete a machine's programs. The slow tests
 //! do the same after the installation of a real archive.
 
 use harness::fleet::Fleet;
@@ -17,6 +17,7 @@ const INSTALL: &str = r#"
     systemctl enable swarmd
     systemctl restart swarmd
     swarmctl volume create data
+    echo rows > /var/lib/swarmd/volumes/data/data/table
     touch /usr/local/bin/other /var/lib/other
 "#;
 const UNINSTALL: &str = "sh /usr/local/lib/swarmd/install.sh --uninstall";
@@ -39,7 +40,7 @@ pub(super) fn installed_machines(count: usize) -> Option<Fleet> {
 }
 
 #[test]
-fn uninstalling_deletes_programs_and_volumes() {
+fn uninstalling_keeps_volumes_unless_the_user_has_given_them_up() {
     let Some(fleet) = installed_machines(2) else { return };
     let address = fleet.lab.node(0).address();
     fleet.shell(0, &format!("swarmctl init --advertise-addr {address}")).unwrap();
@@ -54,5 +55,7 @@ fn uninstalling_deletes_programs_and_volumes() {
     assert!(refused.contains("nothing was removed"), "{refused}");
     assert_eq!(fleet.shell(0, "swarmctl volume ls -q").unwrap(), "data\n");
     fleet.shell(0, &format!("{UNINSTALL} --force")).unwrap();
+    let kept = "cd /var/lib/swarmd && ls && cat volumes/data/data/table && rm -r /var/lib/swarmd";
+    assert_eq!(fleet.shell(0, kept).unwrap(), "volumes\nrows\n");
     assert_eq!(fleet.shell(0, LIST_FILES).unwrap(), OTHER_FILES);
 }

@@ -28,7 +28,7 @@ const UNSUPPORTED_IN_STACKS: &[Key] = &[
     ("annotations", &[], "use \"labels\""),
     ("cgroup_parent", &[], "set limits in \"deploy.resources\""),
     ("external_links", &[], "connect both applications to the same external network"),
-    ("storage_opt", &[], "use a volume with a size limit"),
+    ("storage_opt", &[], "use a tmpfs with a size"),
     ("userns_mode", &["host"], "user namespaces are a setting of the node: remove it"),
     ("volume_driver", &["local"], "set \"driver\" in the top-level \"volumes\""),
     ("ipc", &["private", "shareable"], "tasks have their own shared memory: use \"shm_size\""),

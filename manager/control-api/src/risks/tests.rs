@@ -59,7 +59,9 @@ fn spec(name: &str, words: &str) -> ServiceSpec {
                 mount.unwrap().volume.driver_config.options.extend(options);
             }
             "server" => {
-                _ = mount.unwrap().volume.driver_config.options.insert("type".into(), "nfs".into())
+                let options = [("type", "nfs"), ("o", "addr=192.0.2.9"), ("device", ":/srv")];
+                let owned = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+                mount.unwrap().volume.driver_config.options.extend(owned);
             }
             "device" => {
                 let options = [("type", "none"), ("o", "bind"), ("device", "/srv/")];

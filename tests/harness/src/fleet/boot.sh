@@ -16,6 +16,8 @@ for path in /usr/local /var/lib /var/log /home; do
 done
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/systemd/system /run/sshd /usr/local/sbin
+# The kernel is that of this host, whose updates are no reason to reboot the machine.
+echo lab > /run/systemd/container
 rm -f /etc/resolv.conf
 cp "$1/resolv.conf" /etc/resolv.conf
 cat /proc/sys/kernel/random/uuid > /run/boot_id

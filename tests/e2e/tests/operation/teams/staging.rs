@@ -92,10 +92,11 @@ fn check_copy(lab: &Lab, team: &Laptop) {
     team.refuses("stack copy --yes blog shop-staging", "blog");
     team.refuses("stack copy --yes shop shop", "name another stack");
     team.refuses("stack copy --yes shop shop-staging", "client ada can edit it");
+    write_file(lab, "shop-staging_db", "echo trial > /data/row");
     team.run("stack copy --yes --accept unmasked --detach shop shop-staging");
 
     let read = "exec shop-staging_db busybox cat /data/row";
-    assert_eq!(wait_ok("the copy", || team.try_run(read)), "customer\n");
+    wait_until("the copy", || Ok(team.try_run(read).is_ok_and(|row| row == "customer\n")));
     let assert_closed = || {
         assert!(row(lab, "staging.test").is_err());
         assert!(lab.fetch(lab.node(0).address(), 8082, "/row").is_err());

@@ -43,7 +43,7 @@ use crate::{privileges, tls};
 const OOM_SCORE_ADJ: i16 = -400;
 
 const CONNECTIONS_MAX: u64 = 20_000;
-/// The machine's memory for each connection. A WebSocket takes 50 KiB, so all fill a quarter of it.
+/// The machine's memory for each connection. Idle ones then fill less than a quarter of it.
 const MEMORY_BYTES_PER_CONNECTION: u64 = 200 << 10;
 
 /// When half of so many connections have closed, their memory returns to the system.

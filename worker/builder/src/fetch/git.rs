@@ -42,9 +42,11 @@ const NODE_PATHS: [&str; 14] = [
 const ENV: [&str; 4] = [
     "GIT_ALLOW_PROTOCOL=https:http:ssh:git",
     "GIT_CONFIG_NOSYSTEM=1",
-    "GIT_SSH_COMMAND=ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile=/dev/null",
+    "GIT_SSH_COMMAND=ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=yes -o UserKnownHostsFile=/dev/null",
     "GIT_TERMINAL_PROMPT=0",
 ];
+const HOST_KEY_ADVICE: &str = "; if the host's key is unknown, add the line of `ssh-keygen -F HOST` \
+    on your machine to /etc/ssh/ssh_known_hosts on the node that builds";
 
 /// Fills `fetched` with the files of a repository, none of which is newer than its commit.
 pub(super) async fn check_out(
@@ -57,7 +59,9 @@ pub(super) async fn check_out(
     let program = git_program(job, remote, checkout, fetched.temp_dir.path()).await?;
     let ended = program.run(job, step_number).await?;
     if ended.failure.is_some() {
-        return Err(Error::Refused("git has failed: see its output".to_owned()));
+        let is_ssh = remote.url.starts_with("ssh://") || !remote.url.contains("://");
+        let advice = if is_ssh { HOST_KEY_ADVICE } else { "" };
+        return Err(Error::Refused(format!("git has failed: see its output{advice}")));
     }
     drop(ended);
     let (commit, time) = read_commit(fetched.temp_dir.path())?;

@@ -2,6 +2,7 @@
 //! `PATH MODE UID:GID TEXT`.
 
 use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use oci::Digest;
@@ -159,6 +160,35 @@ async fn repositories_are_added_and_used_as_contexts() {
     ] {
         let text = format!("FROM scratch\nADD {url}{options} /");
         let error = node.build(with_host_network(&text), &client).await.unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ssh_host_with_an_unknown_key_is_refused() {
+    const SERVER: &str = "/usr/sbin/sshd";
+    let Some(node) = Node::new() else { return };
+    if !test_machine::has_program("git") || !std::path::Path::new(SERVER).exists() {
+        return test_machine::missing("needs git and openssh-server");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    // sshd refuses to start without its privilege separation directory.
+    shell(dir.path(), "mkdir -p /run/sshd; ssh-keygen -q -t ed25519 -N '' -f key");
+    let key = dir.path().join("key");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let text = format!("FROM scratch\nADD ssh://git@{}/r.git /", listener.local_addr().unwrap());
+    let mut server = JoinSet::new();
+    server.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let socket = OwnedFd::from(stream.into_std().unwrap());
+            let mut sshd = tokio::process::Command::new(SERVER);
+            sshd.args(["-i", "-f", "/dev/null", "-h"]).arg(&key).kill_on_drop(true);
+            sshd.stdin(socket.try_clone().unwrap()).stdout(socket);
+            sshd.spawn().unwrap().wait().await.unwrap();
+        }
+    });
+    let error = node.build(with_host_network(&text), &CaseClient::default()).await.unwrap_err();
+    for expected in ["Host key verification failed", "/etc/ssh/ssh_known_hosts"] {
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use store::State;
+use store::{Earlier, ObjectId, State};
 use types::network::Protocol;
 use types::risk::{Risk, RiskKind};
-use types::route::{Exemptions, Route};
+use types::route::{Exemptions, Route, serving};
 use types::stack::STACK_LABEL;
 use types::{Service, ServiceId, ServiceSpec};
 
@@ -58,8 +58,11 @@ pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
         if !now.has_name_of(&place) {
             later.exemptions = Exemptions::default();
         }
-        let Loss { protections, options, .. } =
-            Loss::between(&write.before.effective_route(was), &later)?;
+        let mut earlier = write.before.effective_route(was);
+        if earlier.is_in_maintenance && !was.allow.is_empty() {
+            earlier.is_in_maintenance = only_lists_testers(write.before, owner, was);
+        }
+        let Loss { protections, options, .. } = Loss::between(&earlier, &later)?;
         let name = place.name();
         let problem = format!("{name} of service {} loses {protections}", service.spec.name);
         let remedy =
@@ -67,6 +70,18 @@ pub(super) fn opened(write: Write<'_>, id: ServiceId) -> Vec<Risk> {
         Some(risk(RiskKind::Unprotected, service, &name, problem, &remedy))
     };
     versions().flat_map(|service| service.spec.routes()).filter_map(to_risk).collect()
+}
+
+/// Whether the history shows that `route` had no list of addresses before its own maintenance.
+fn only_lists_testers(state: &State, owner: &Service, route: &Route) -> bool {
+    let history = state.history(ObjectId::Service(owner.id));
+    let before_maintenance = |spec: ServiceSpec| {
+        let routes = spec.routes();
+        let earlier = serving(routes.iter(), &route.host, &route.path)?;
+        (!earlier.is_in_maintenance).then_some(earlier.allow.is_empty())
+    };
+    route.is_in_maintenance
+        && history.iter().rev().filter_map(Earlier::spec).find_map(before_maintenance) == Some(true)
 }
 
 /// The paths that open because a route of `old` has ended, from which they have inherited. An order

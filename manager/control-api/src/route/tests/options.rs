@@ -106,7 +106,7 @@ async fn opening_a_protected_path_is_a_risk() {
         ("a.test,allow=::1 a.test/x", "a.test/x", Some("a.test/x of service web loses")),
         ("*.a.test b.a.test,allow=::1", "*.a.test", Some("b.a.test of service web loses")),
         ("a.test,allow=::1", "a.test,allow=::2,maintenance", None),
-        ("a.test,allow=::1,maintenance", "a.test", None),
+        ("a.test,allow=::1,maintenance", "a.test", Some("a.test of service web loses its list")),
         ("a.test,allow=::1", "a.test,redirect=b.test", None),
         ("a.test,allow=::1", "b.test", None),
         ("a.test,allow=::1", "a.test,allow=::1 www.a.test", Some("visitors of www.a.test")),

@@ -163,6 +163,27 @@ async fn files_open_what_a_rollback_has_kept_without_a_question() {
     assert_eq!((served(&fixture).as_str(), plan.risks), ("v1", vec![]));
 }
 
+#[tokio::test]
+async fn end_of_maintenance_only_drops_a_list_of_testers_without_a_question() {
+    for (steps, last, is_risk) in [
+        ("v1 v1,maintenance,allow=::1", "v1", false),
+        ("v1 hand/,maintenance,allow=::1 v2,maintenance,allow=::1", "v2", false),
+        ("v1,allow=::1 v1 v1,maintenance,allow=::1", "v1", false),
+        ("v1,allow=::1 v1,maintenance,allow=::1", "v1,allow=::1", false),
+        ("v1,allow=::1 v1,maintenance,allow=::1", "v1", true),
+        ("v1,allow=::1 v1,maintenance,allow=::1", "v1,maintenance", true),
+        ("v1 v1,allow=::1 v1,maintenance,allow=::2 v2,maintenance,allow=::2", "v2", true),
+        ("v1,allow=::1 moved/v1,maintenance,allow=::1", "v1", true),
+    ] {
+        let fixture = with_ingress().await;
+        run(&fixture, steps).await;
+        let stack = site(&fixture, routed("web", last), "old");
+        let risks = try_deploy(&fixture, stack, Unlisted::Prune).await.unwrap().risks;
+        let opens = risks.iter().any(|risk| risk.kind == RiskKind::Unprotected);
+        assert_eq!(opens, is_risk, "{steps} {last}: {risks:?}");
+    }
+}
+
 /// Replaces the password, and lets the leader remove the versions that it no longer needs.
 async fn update_by_hand(fixture: &Fixture, password: &str) {
     let staff = fixture.store.state().secret_by_name("staff").unwrap().clone();

@@ -219,9 +219,9 @@ fn in_mount(name: &str, private: &Private, is_deployed: bool) -> Verdict {
         (Private::Secret(key), false) => {
             Verdict::Omit(format!("Leaving out {name}, the file of secret {key}"))
         }
-        (Private::Secret(key), true) => Verdict::Warn(format!(
-            "{name} is the file of secret {key}, and its node has it unencrypted and receives each \
-             new content too: move it out of the mounted directory, and then change the secret"
+        (Private::Secret(key), true) => Verdict::Ask(format!(
+            "{name} is the file of secret {key}, and its node has received it unencrypted: move it \
+             out of the mounted directory, and then change the secret"
         )),
         (Private::Variables, false) => Verdict::Ask(format!(
             "{name} is in a mounted directory, so a web server can publish its variables: add it \
@@ -314,7 +314,7 @@ mod tests {
         let mounted = Private::MountedSecret("db".to_owned());
         // The last column has the verdicts for a new file, and for a deployed one.
         for (carrier, private, is_outside, expected) in [
-            (Carrier::MountedDirectory, Some(&secret), false, ["omit", "warn"]),
+            (Carrier::MountedDirectory, Some(&secret), false, ["omit", "ask"]),
             (Carrier::MountedDirectory, Some(&Private::Variables), false, ["ask", "warn"]),
             (Carrier::MountedDirectory, Some(&Private::IgnoredVariables), false, ["omit", "warn"]),
             (Carrier::MountedDirectory, Some(&Private::Repository), false, ["omit", "warn"]),

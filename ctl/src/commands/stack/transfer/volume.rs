@@ -230,6 +230,10 @@ impl VolumeFiles {
             match self.verdict(path) {
                 // A node takes no new files for a directory that containers have filled.
                 Verdict::Warn(_) | Verdict::Ask(_) if !self.source.offers(path) => None,
+                // The node already has this content of a secret, and a service may read it there.
+                Verdict::Ask(text) if !is_changed && self.deployed_private.contains(path) => {
+                    Some(FileVerdict { verdict: Verdict::Warn(text), is_changed })
+                }
                 // The user has agreed to these variables.
                 Verdict::Warn(_) if !is_changed && self.has_variables(path) => None,
                 verdict => Some(FileVerdict { verdict, is_changed }),

@@ -116,6 +116,7 @@ fn private_files_stay_on_the_laptop() {
     deploy(&laptop);
     assert_eq!(stored_in(&lab, ""), "token");
 
+    check_sent_file_that_becomes_a_secret(&lab, &laptop);
     check_files_from_outside(&lab, &laptop);
 
     laptop.write("../context/Dockerfile", "FROM busybox:1");
@@ -125,6 +126,17 @@ fn private_files_stay_on_the_laptop() {
     laptop.write("compose.yaml", COMPOSE);
 
     check_copy_of_the_project(&lab, &laptop);
+}
+
+fn check_sent_file_that_becomes_a_secret(lab: &Lab, laptop: &Laptop) {
+    laptop.write("late", "first");
+    deploy(laptop);
+    laptop.write("compose.override.yaml", &MOUNT.replace("other}", "other}, late: {file: late}"));
+    assert!(deploy(laptop).contains("./late is the file of secret late"));
+    laptop.write("late", "key-4711");
+    laptop.refuses(&format!("{DEPLOY} --yes"), ACCEPT);
+    assert_eq!(stored_in(lab, ""), "token");
+    fs::remove_file(laptop.dir.join("late")).unwrap();
 }
 
 fn check_copy_of_the_project(lab: &Lab, laptop: &Laptop) {

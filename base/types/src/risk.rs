@@ -42,7 +42,7 @@ pub enum RiskKind {
     Ended,
     /// The files of a stack undo a change that a user has made to one of its services.
     Undone,
-    /// A label looks like a setting, but has no effect.
+    /// A label looks like a setting, but has no effect. Or a secret replaces a variable.
     UnknownLabel,
     /// An update waits, because no node could run its new tasks.
     NoNode,
@@ -64,13 +64,15 @@ pub enum RiskKind {
     Unmasked,
     /// A stack gets the images of another commit than its files have.
     OtherCommit,
+    /// Tasks on different nodes can get the same address of a physical network.
+    SameAddress,
     /// A kind that only a newer manager knows.
     Other,
 }
 
 impl RiskKind {
     /// Each kind with its name in `--accept`.
-    pub const NAMES: [(Self, &str); 18] = [
+    pub const NAMES: [(Self, &str); 19] = [
         (Self::SecondWriter, "second-writer"),
         (Self::LeftData, "left-data"),
         (Self::UnkeptData, "unkept-data"),
@@ -88,6 +90,7 @@ impl RiskKind {
         (Self::Unsaved, "unsaved"),
         (Self::Unmasked, "unmasked"),
         (Self::OtherCommit, "other-commit"),
+        (Self::SameAddress, "same-address"),
         (Self::Other, "other"),
     ];
 }

@@ -85,6 +85,8 @@ impl ControlApi {
             }
             found.extend(settings::ineffective_labels(old, new));
             found.extend(settings::misplaced_labels(old, new));
+            found.extend(settings::replaced_variables(write.before, old, new));
+            found.extend(settings::same_addresses(write, old, new));
             let Some(old) = old else { continue };
             // If constraints exclude the node of a volume, that risk already explains the wait.
             if !found

@@ -22,7 +22,7 @@ crate::same_variants! {
     RiskKind = control::RiskKind {
         SecondWriter, LeftData, UnkeptData, SplitVolume, Ended, Undone, UnknownLabel, NoNode,
         AddedLimit, Unprotected, Leftover, PrivateFile, OtherVersion, OtherProject, Unsaved, Unmasked,
-        OtherCommit, Other
+        OtherCommit, SameAddress, Other
     }
 }
 

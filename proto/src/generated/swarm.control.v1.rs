@@ -2149,6 +2149,7 @@ pub enum RiskKind {
     Unsaved = 13,
     Unmasked = 30,
     OtherCommit = 31,
+    SameAddress = 32,
 }
 impl RiskKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2175,6 +2176,7 @@ impl RiskKind {
             Self::Unsaved => "RISK_KIND_UNSAVED",
             Self::Unmasked => "RISK_KIND_UNMASKED",
             Self::OtherCommit => "RISK_KIND_OTHER_COMMIT",
+            Self::SameAddress => "RISK_KIND_SAME_ADDRESS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2198,6 +2200,7 @@ impl RiskKind {
             "RISK_KIND_UNSAVED" => Some(Self::Unsaved),
             "RISK_KIND_UNMASKED" => Some(Self::Unmasked),
             "RISK_KIND_OTHER_COMMIT" => Some(Self::OtherCommit),
+            "RISK_KIND_SAME_ADDRESS" => Some(Self::SameAddress),
             _ => None,
         }
     }

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 
 use store::State;
 use types::constraint::all_match;
+use types::network::NetworkDriver;
 use types::risk::{Risk, RiskKind};
 use types::route::Route;
+use types::secret::ReferenceTarget;
 use types::service::labels::{self, BACKUP, ROUTE};
-use types::{Service, ServiceSpec, Task, TaskState, schedule};
+use types::{NetworkId, Service, ServiceSpec, Task, TaskState, schedule};
 
-use super::risk;
+use super::{Write, risk};
 
 /// The routes, the schedule and the backups of `old` that the state `after` no longer has.
 pub(super) fn ended(after: &State, old: &Service) -> Vec<Risk> {
@@ -101,6 +103,76 @@ fn has_unread_schedule(old: Option<&Service>, new: &Service) -> bool {
 
 fn label_keys(spec: &ServiceSpec) -> BTreeSet<&str> {
     spec.labels.keys().chain(spec.task.container.labels.keys()).map(String::as_str).collect()
+}
+
+/// The variables whose new value has no effect, because a secret or config has the same name.
+pub(super) fn replaced_variables(
+    before: &State,
+    old: Option<&Service>,
+    new: &Service,
+) -> Vec<Risk> {
+    let mut added = replaced(&new.spec);
+    // A one-off job copies the variables of another service.
+    let others = before.services().take_while(|_| new.spec.task.is_one_off());
+    for known in old.into_iter().chain(others.map(|other| &**other)) {
+        added = &added - &replaced(&known.spec);
+    }
+    let to_risk = |(name, _value): (&str, &str)| {
+        let problem = format!(
+            "variable {name} of service {} has no effect, because a secret or config replaces it",
+            new.spec.name
+        );
+        risk(RiskKind::UnknownLabel, new, name, problem, "remove the variable, or leave it empty")
+    };
+    added.into_iter().map(to_risk).collect()
+}
+
+/// The name and the value of each variable that a secret or config replaces.
+fn replaced(spec: &ServiceSpec) -> BTreeSet<(&str, &str)> {
+    let container = &spec.task.container;
+    let is_replaced = |(name, value): &(&str, &str)| {
+        let is_target = |target: &_| matches!(target, ReferenceTarget::Env(other) if other == name);
+        !value.is_empty() && container.contents().any(|content| is_target(content.target))
+    };
+    container.env.iter().filter_map(|entry| entry.split_once('=')).filter(is_replaced).collect()
+}
+
+/// The `macvlan` and `ipvlan` networks that a write lets tasks use on several nodes at once. Each
+/// node gives out the same addresses there, and all of them share the physical network.
+pub(super) fn same_addresses(write: Write<'_>, old: Option<&Service>, new: &Service) -> Vec<Risk> {
+    let networks = |service: &Service| -> BTreeSet<NetworkId> {
+        service.spec.task.networks.iter().filter_map(|attachment| attachment.target.id()).collect()
+    };
+    let known = old.map(networks).unwrap_or_default();
+    let to_risk = |id: NetworkId| {
+        let network = &write.after.network(id)?.spec;
+        let is_added = matches!(network.driver, NetworkDriver::Macvlan | NetworkDriver::Ipvlan)
+            && spans_nodes(write.after, id)
+            && !(known.contains(&id) && spans_nodes(write.before, id));
+        let name = &network.name;
+        is_added.then(|| {
+            let problem = format!(
+                "service {} can get the same address on network {name} as a task on another node",
+                new.spec.name
+            );
+            let remedy = "constrain all services of that network to one node, and give other nodes \
+                          a network with another --ip-range";
+            risk(RiskKind::SameAddress, new, name, problem, remedy)
+        })
+    };
+    networks(new).into_iter().filter_map(to_risk).collect()
+}
+
+/// Whether the services of a network can have tasks on several nodes at the same time.
+fn spans_nodes(state: &State, network: NetworkId) -> bool {
+    let all = state.services_on_network(network).map(|service| &service.spec);
+    let specs = Vec::from_iter(all.filter(|spec| spec.mode.replicas() != Some(0)));
+    let is_one_task = matches!(specs[..], [only]
+        if only.mode.replicas() == Some(1) && !only.may_start_first());
+    let nodes = state
+        .nodes()
+        .filter(|node| specs.iter().any(|spec| all_match(&spec.task.placement.constraints, node)));
+    !is_one_task && nodes.count() > 1
 }
 
 /// The first running task for whose successor the update will wait.

@@ -1,6 +1,8 @@
 //! Tests of the risks that concern no data.
 
-use types::{NetworkSpec, Schedule};
+use types::network::NetworkAttachmentSpec;
+use types::secret::SecretReference;
+use types::{NetworkSpec, Schedule, SecretSpec};
 
 use super::*;
 
@@ -87,6 +89,71 @@ async fn deployment_names_what_it_ends_or_undoes() {
         assert_eq!(summary(&risks), expected, "{first}, {by_hand:?}, {second}");
         assert!(!format!("{risks:?}").contains("hidden"), "{risks:?}");
         assert_eq!(deploy(api, second).await, [], "{second}");
+    }
+}
+
+/// Deploys these services as the stack `s`, and returns a summary of the risks.
+async fn deploy_all(api: &ControlApi, services: Vec<ServiceSpec>) -> String {
+    let spec = StackSpec { name: "s".into(), services, ..StackSpec::default() };
+    let plan = api.deploy_stack(DeployStack { spec, ..DeployStack::default() }).await.unwrap();
+    assert!(!format!("{:?}", plan.risks).contains("hidden"), "{:?}", plan.risks);
+    summary(&plan.risks)
+}
+
+#[tokio::test]
+async fn new_value_that_a_secret_replaces_is_a_risk() {
+    let api = swarm().await.api;
+    let data = api.seal_key().seal(b"key", seal::Plain::new(b"1".to_vec())).unwrap();
+    let secret = SecretSpec { name: "key".into(), ..SecretSpec::default() };
+    api.create_secret(secret, Some(data)).await.unwrap();
+    for (words, expected) in [
+        ("B=1", ""),
+        ("A=", ""),
+        ("A=hidden", "UnknownLabel A"),
+        ("A=hidden B=1", ""),
+        ("A=2", "UnknownLabel A"),
+    ] {
+        let mut service = web(words);
+        Arc::make_mut(&mut service.task).container.secrets.push(SecretReference {
+            secret_id: types::SecretId::MIN,
+            secret_name: "key".into(),
+            version: crate::content::NEWEST_VERSION,
+            target: types::secret::ReferenceTarget::Env("A".into()),
+        });
+        assert_eq!(deploy_all(&api, vec![service]).await, expected, "{words}");
+    }
+}
+
+#[tokio::test]
+async fn tasks_of_a_physical_network_on_several_nodes_are_a_risk() {
+    use types::network::NetworkDriver::{Bridge, Ipvlan, Macvlan};
+    let table: [(_, &[&str], _); 8] = [
+        (Macvlan, &[""], false),
+        (Macvlan, &["2 n1", "n1"], false),
+        (Macvlan, &["n1", "0 n2"], false),
+        (Bridge, &["2"], false),
+        (Macvlan, &["2"], true),
+        (Macvlan, &["start-first"], true),
+        (Macvlan, &["n1", "n2"], true),
+        (Ipvlan, &["global"], true),
+    ];
+    for (driver, services, is_risk) in table {
+        let api = swarm().await.api;
+        let mut network = NetworkSpec { name: "lan".into(), driver, ..NetworkSpec::default() };
+        network.options.extend((driver != Bridge).then(|| ("parent".into(), "eth0".into())));
+        api.create_network(network).await.unwrap();
+        let mut specs = vec![];
+        for (index, words) in services.iter().enumerate() {
+            let mut service = ServiceSpec { name: format!("s_{index}"), ..web(words) };
+            let target = "lan".to_owned().into();
+            let attachment = NetworkAttachmentSpec { target, ..NetworkAttachmentSpec::default() };
+            Arc::make_mut(&mut service.task).networks.push(attachment);
+            specs.push(service);
+        }
+        let risks = deploy_all(&api, specs.clone()).await;
+        assert_eq!(risks.contains("SameAddress lan"), is_risk, "{services:?}: {risks}");
+        Arc::make_mut(&mut specs[0].task).container.env.push("A=1".into());
+        assert_eq!(deploy_all(&api, specs).await, "", "{services:?}");
     }
 }
 

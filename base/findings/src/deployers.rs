@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proto::convert::ServiceView;
 use types::access::Client;
-use types::blocked::{BLOCKED_LABEL, Blocked};
+use types::blocked::Blocked;
 use types::deployer::WORKERS_ONLY;
 use types::finding::{Check, Finding};
 use types::stack::STACK_LABEL;
@@ -72,9 +72,7 @@ fn of_service(name: &str, open: Blocked) -> Finding {
     let problem = format!(
         "service {name} reaches destinations for which a deployer of its stack has no grant ({open})"
     );
-    let remedy = format!(
-        "add `{BLOCKED_LABEL}: {open}` to its `labels`, and deploy the stack with a deployer"
-    );
+    let remedy = "deploy the stack with that deployer, which closes them";
     Finding::warning(Check::Deployers, problem, remedy)
 }
 

@@ -152,9 +152,8 @@ pub struct Stack {
     pub leaving: Vec<NetworkId>,
     /// The last deployment; `None` if the stack is being removed, or was stored without one.
     pub deployment: Option<Deployment>,
-    /// Whether deployers must [block destinations](crate::blocked) for its containers. False for a
-    /// stack of `docker stack deploy` or from before the firewall, until one of its services
-    /// blocks any.
+    /// Only the previous release reads it. Without it, that lets deployers omit the
+    /// [firewall](crate::blocked), so each deployment sets it.
     pub is_firewalled: bool,
     /// Under Compose's rules, the sources of its volumes and writable bind mounts. Bind mounts and
     /// the volumes of paths have a node. The record outlasts the stack while they may have data.

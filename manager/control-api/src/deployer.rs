@@ -33,7 +33,6 @@ use types::{Labels, Node, NodeRole, ServiceSpec, StackSpec};
 pub(crate) use self::additions::restart_warning;
 use self::allow_list::AllowList;
 pub(crate) use self::allow_list::Stage;
-pub(crate) use self::firewall::is_firewalled;
 pub(crate) use self::grants::{needs_managers, release_earlier};
 use crate::service::stack_services;
 use crate::{ContainerTarget, ControlApi, Error};
@@ -141,7 +140,7 @@ impl ControlApi {
             service.spelling = Spelling::default();
             additions::add(deployer, &spec.name, Arc::make_mut(&mut service.task));
         }
-        firewall::add_labels(deployer, &state, spec);
+        firewall::add_labels(deployer, spec);
         let mut list = AllowList::new(deployer, &state, &spec.name, Stage::Request(spec));
         spec.networks.iter().for_each(|network| list.check_network(network));
         spec.secrets.iter().for_each(|secret| list.check_content(Kind::Secret, &secret.spec));
@@ -165,7 +164,7 @@ impl ControlApi {
         additions::add_to_earlier(state, stack, task);
         // A version with a weaker label has needed a grant, so it is refused instead.
         if !task.container.labels.contains_key(BLOCKED_LABEL) {
-            firewall::required(deployer, state, stack).add_to(&mut task.container.labels);
+            deployer.blocked().add_to(&mut task.container.labels);
         }
     }
 
@@ -209,16 +208,14 @@ impl ControlApi {
     /// Checks the state that a change of a stack would produce.
     pub(crate) fn check_planned_stack(
         &self,
-        before: &State,
         state: &State,
         name: &str,
         stage: Stage<'_>,
     ) -> Result<(), Error> {
         let Some(deployer) = &self.deployer else { return Ok(()) };
         check_stack(deployer, state, name, stage)?;
-        let required = firewall::required(deployer, before, name);
         for service in stack_services(state, name) {
-            firewall::check(required, &service.spec.name, &service.spec.task)?;
+            firewall::check(deployer, &service.spec.name, &service.spec.task)?;
         }
         check_totals(deployer, state, Unlimited::Stays)
     }

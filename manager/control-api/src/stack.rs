@@ -234,7 +234,7 @@ impl ControlApi {
             self.check_open_stack(&draft.before, name)?;
             fill_draft(&mut draft)?;
             if draft.problems.is_empty() && draft.keeps_rollback_data {
-                self.check_planned_stack(&draft.before, &draft.state, name, draft.stage)?;
+                self.check_planned_stack(&draft.state, name, draft.stage)?;
                 draft.add_risks();
                 // A return of data has its own question, and must not stop halfway.
                 if !dry_run && draft.data_return.is_none() {

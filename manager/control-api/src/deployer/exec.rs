@@ -112,5 +112,5 @@ fn check_spec(deployer: &Confinement, state: &State, mut spec: ServiceSpec) -> R
     let mut list = AllowList::new(deployer, state, &stack, Stage::Stored);
     list.check_service(&spec);
     list.finish()?;
-    firewall::check(firewall::required(deployer, state, &stack), &spec.name, &spec.task)
+    firewall::check(deployer, &spec.name, &spec.task)
 }

@@ -15,7 +15,7 @@ use types::update::FailureAction;
 use types::{Labels, NetworkId, NodeId, Service, ServiceSpec, StackId, Timestamp, Version};
 
 use super::inputs::{UNKNOWN_FIELD, problem_of};
-use crate::deployer::{Stage, is_firewalled};
+use crate::deployer::Stage;
 use crate::plan::{changed_services, fields, object_name};
 use crate::risks::Write;
 use crate::service::stack_services;
@@ -421,8 +421,7 @@ impl<'a> Draft<'a> {
             previous: None,
             leaving: self.leaving_networks.clone(),
             deployment: None,
-            is_firewalled: is_firewalled(&self.before, &self.stack)
-                || is_firewalled(&self.state, &self.stack),
+            is_firewalled: true,
             sources: self.sources(),
             home: self.home(),
             builds: self.api.builds_to_store(&self.state, &self.stack, &self.new_builds),

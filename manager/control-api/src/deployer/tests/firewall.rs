@@ -1,4 +1,4 @@
-//! The label that blocks destinations, for new stacks and for those from before the firewall.
+//! The label that blocks destinations, whoever has created the stack.
 
 use types::Stack;
 use types::blocked::{BLOCKED_LABEL, Blocked};
@@ -42,22 +42,19 @@ async fn only_grants_open_nodes_and_link_local_addresses() {
 }
 
 #[tokio::test]
-async fn stack_from_before_the_firewall_keeps_its_access() {
-    let fixture = swarm().await;
-    let new = deployer(&fixture, "");
-    deploy(&deployer(&fixture, "nodes link-local"), stack("shop")).await.unwrap();
-    let record = Stack::clone(fixture.store.state().stack_by_name("shop").unwrap());
-    fixture.commit(Action::Update(Stack { is_firewalled: false, ..record }.into())).await;
-    for variable in ["A=1", "A=2"] {
-        let mut spec = stack("shop");
-        container(&mut spec).env = vec![variable.to_owned()];
-        deploy(&new, spec).await.unwrap();
-        assert_eq!(blocked(&fixture, "shop_web"), "");
+async fn stack_that_was_created_without_the_firewall_gets_it() {
+    // `docker stack deploy` creates the services one by one, and no record of their stack.
+    for has_record in [false, true] {
+        let fixture = swarm().await;
+        deploy(&deployer(&fixture, "nodes link-local"), stack("shop")).await.unwrap();
+        let record = Stack::clone(fixture.store.state().stack_by_name("shop").unwrap());
+        let action = if has_record {
+            Action::Update(Stack { is_firewalled: false, ..record }.into())
+        } else {
+            Action::Remove { id: store::ObjectId::Stack(record.id), version: None }
+        };
+        fixture.commit(action).await;
+        deploy(&deployer(&fixture, ""), stack("shop")).await.unwrap();
+        assert_eq!(blocked(&fixture, "shop_web"), "nodes,link-local", "{has_record}");
     }
-
-    deploy(&new, shop_with_label("nodes")).await.unwrap();
-    // The exemption does not return when a deployment of an operator drops the label.
-    deploy(&fixture.api, stack("shop")).await.unwrap();
-    deploy(&new, stack("shop")).await.unwrap();
-    assert_eq!(blocked(&fixture, "shop_web"), "nodes,link-local");
 }

@@ -201,7 +201,9 @@ impl Membership {
                 &Files::in_dir(self.environment.state_dir.agent()),
             );
             // A cloned machine must not run as the same node.
-            if MachineIdentity::read().is_copy_of(&settings.machine) {
+            if MachineIdentity::read().is_copy_of(&settings.machine)
+                || recovery::original_responds(identity.as_ref(), subject.node_id, &settings).await
+            {
                 return Err(Error::Copied(subject.node_id));
             }
         }

@@ -1,6 +1,7 @@
 //! Disaster recovery: a new Raft group after a permanent loss of quorum, backups, and clusters that
 //! are restored from them.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use types::{Node, NodeId, NodeRole, System, Timestamp};
 
 use crate::Error;
 use crate::address::advertise::Addresses;
+use crate::address::{self, interfaces};
 use crate::backups::state::{Backup, saturating_u32};
 use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
@@ -245,6 +247,25 @@ async fn preview_recovery(
         last_change_at: last_change.unwrap_or_default().0,
         ..wire::ForceNewClusterResponse::default()
     })
+}
+
+/// Whether another machine runs as this manager, at an address that this machine has lost. A copy of
+/// a disk can have the identifiers of its original, and that of an only manager has no leader to ask.
+pub(super) async fn original_responds(
+    identity: Option<&Identity>,
+    node: NodeId,
+    settings: &Settings,
+) -> bool {
+    let Ok(addr) = settings.advertise_addr.parse::<SocketAddr>() else { return false };
+    // The address of a NAT gateway was never on an interface, and may lead back to this machine.
+    let is_lost = !settings.advertise_interface.is_empty()
+        && interfaces::interface_addresses().is_ok_and(|own| address::is_foreign(addr.ip(), &own));
+    if !is_lost || identity.is_none() {
+        return false;
+    }
+    let Ok(tls) = Tls::new(identity.cloned()) else { return false };
+    let options = DialOptions { connect_timeout: SEARCH_TIMEOUT, ..DialOptions::default() };
+    tls.connect(&settings.advertise_addr, ExpectRole::ManagerNode(node), &options).await.is_ok()
 }
 
 /// Fails if managers respond, including the one whose state was copied, unless `force` is set.

@@ -1,7 +1,7 @@
 //! Detects a node that was copied with its disk, for example by cloning a virtual machine.
 //!
-//! This needs new identifiers on the copy, but no other node. The leader detects the remaining
-//! copies by their boot IDs, while the original runs.
+//! This needs new identifiers on the copy, but no other node. The remaining copies are detected
+//! while the original runs: a manager asks its former address, and the leader compares boot IDs.
 
 use serde::{Deserialize, Serialize};
 use types::reboot::BootId;

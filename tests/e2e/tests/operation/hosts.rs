@@ -134,6 +134,30 @@ fn copied_node_does_not_start_but_joins_as_a_new_one() {
     assert_eq!(nodes.lines().count(), 3, "the manager, the original and the copy: {nodes}");
 }
 
+#[test]
+fn copy_of_the_only_manager_does_not_start_beside_its_original() {
+    let Some(lab) = swarm(1, 1) else { return };
+    // Both machines have the same identifiers, as after copying an SD card.
+    let [original, copy] = [lab.node(MANAGER), lab.node(1)];
+    copy.ctl(&["leave", "--force"]).unwrap();
+    for node in [original, copy] {
+        node.stop_daemon(Signal::TERM).unwrap();
+    }
+    let files = ["certificates", "raft", "swarm.json"].map(|name| original.state_dir().join(name));
+    run(Command::new("cp").arg("-a").args(files).arg(copy.state_dir())).unwrap();
+    original.start_daemon().unwrap();
+    original.wait_output("node ls", "Leader");
+    copy.start_daemon().unwrap();
+    copy.wait_output("info", "this machine is a copy of node");
+
+    // Without its original, it is a disk that has moved to another machine.
+    for node in [original, copy] {
+        node.stop_daemon(Signal::TERM).unwrap();
+    }
+    copy.start_daemon().unwrap();
+    copy.wait_output("node ls", "Leader");
+}
+
 mod slow {
     use super::*;
 

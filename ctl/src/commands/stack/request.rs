@@ -181,10 +181,21 @@ pub(super) fn plan_or_problems(
     if !response.problems.is_empty() {
         let to_error = |problem: &ObjectProblem| Error::Failed(with_position(project, problem));
         let errors = response.problems.iter().map(to_error);
-        let advice = response.problems.iter().filter_map(|problem| problem.advice.clone());
+        let advice = response.problems.iter().filter_map(|problem| advice_for(project, problem));
         return Err(Error::Several(errors.chain(advice.map(Error::Advice)).collect()));
     }
     Ok(response.into_plan()?)
+}
+
+/// The managers take the key in lines for a Compose file from the name of the service. For a key such
+/// as `web.v2`, that name has a hash.
+fn advice_for(project: &Project, problem: &ObjectProblem) -> Option<String> {
+    let advice = problem.advice.as_ref()?;
+    let key =
+        project.keys("services").into_iter().find(|key| project.service_name(key) == problem.name);
+    let assumed = problem.name.strip_prefix(&format!("{}_", project.name));
+    let Some((key, assumed)) = key.zip(assumed) else { return Some(advice.clone()) };
+    Some(advice.replace(&format!("\n  {assumed}:\n"), &format!("\n  {key}:\n")))
 }
 
 fn with_position(project: &Project, reported: &ObjectProblem) -> String {

@@ -240,3 +240,12 @@ fn check_https_through_ssh(shop: &Shop) {
     Site::https("shop.test", &root).unwrap().wait(&shop.lab, [0]).unwrap();
     shop.assert_data();
 }
+
+#[test]
+fn lines_for_a_route_have_the_key_of_the_service() {
+    let Some(lab) = harness::swarm(1, 0) else { return };
+    lab.node(0).run("service create -d --name other --replicas 0 -p 80:80 web:1");
+    let laptop = Laptop::of_operator(&lab, "shop");
+    laptop.write("compose.yaml", "services: {web.v2: {image: 'web:1', ports: ['80:80']}}");
+    laptop.refuses(DEPLOY, "  web.v2:\n");
+}

@@ -33,6 +33,7 @@ use types::{Node, Service, ServiceId};
 
 use row::Row;
 pub use row::has_data;
+pub use second_writer::of_command;
 pub use table::{Inputs, Table};
 
 /// The tables before and after a write.

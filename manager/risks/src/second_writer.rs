@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use types::Service;
 use types::backup::overlap as overlap_of;
+use types::one_off::RUN_LABEL;
 use types::risk::Risk;
 use types::risk::RiskKind::SecondWriter;
 use types::schedule::Overlap;
@@ -14,6 +15,10 @@ use types::volume::WRITERS_LABEL;
 
 use crate::row::Row;
 use crate::{Hazard, Origin, Table, Tables, Trigger, admits, task_count};
+
+/// The programs that images of databases start by default. The managers know no command of an image.
+const SERVERS: [&str; 6] =
+    ["influxd", "mariadbd", "mongod", "mysqld", "redis-server", "valkey-server"];
 
 pub(crate) fn hazards<'s>(table: &Table<'s>, row: &Row<'s>) -> Vec<Hazard> {
     // Shared storage is meant for several writers, but the files of PostgreSQL are not.
@@ -105,6 +110,7 @@ fn other_service<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<Hazard> {
             && (!is_path
                 || (!row.is_bind() && other.mount.source == row.mount.source)
                 || table.is_leftover(other.service)
+                || other.service.spec.task.is_one_off()
                 || runs_same_program(row.service, other.service)
                 || are_databases(table, [row, other]))
     })?;
@@ -115,6 +121,8 @@ fn other_service<'s>(table: &Table<'s>, row: &Row<'s>) -> Option<Hazard> {
     };
     let remedy = if table.is_leftover(other.service) {
         "deploy with --prune, which removes the service that the files no longer have"
+    } else if other.service.spec.task.is_one_off() {
+        "wait until the command of `swarmctl service run` has ended"
     } else {
         "remove one of them, or give it another volume or a read-only mount"
     };
@@ -129,6 +137,41 @@ fn local_container(row: &Row<'_>) -> Option<Hazard> {
     let writers = format!("service {} and a local container on node {hostname}", row.name());
     let remedy = format!("remove the container, which `swarmctl ps --all --node {hostname}` lists");
     Some(hazard(Trigger::None(Origin::LocalContainer), row, &writers, &remedy))
+}
+
+/// The risks of a one-off job, which need not be in the table yet. Other programs than a server may
+/// share the files, because that is the usual way to repair or copy them.
+#[must_use]
+pub fn of_command<'s>(table: &Table<'s>, job: &'s Service) -> Vec<Risk> {
+    let is_writer = |other: &Rc<Row<'s>>| {
+        let service = other.service;
+        let is_meant_to_run = !service.spec.mode.is_job() && task_count(service) > 0;
+        let mut tasks = table.state.tasks_of_service(service.id);
+        other.has_one_writer() && (is_meant_to_run || tasks.any(|task| task.holds_resources()))
+    };
+    let rows = table.rows(job);
+    let written = rows.iter().filter(|row| row.is_written() && starts_server(table, job));
+    let risks = written.filter_map(|row| {
+        let other = table.others(row).into_iter().find(is_writer)?;
+        let name = if table.may_name(other.service) { other.name() } else { "NAME" };
+        let problem = format!("the command starts a second server on {row} of service {name}");
+        let remedy = format!("stop the first one with `swarmctl service scale {name}=0`");
+        Some(Risk::new(SecondWriter, name, &row.mount.source, problem, &remedy))
+    });
+    crate::sorted(risks)
+}
+
+/// Whether a one-off job runs a known database, or the program of the service that it copies.
+pub(crate) fn starts_server(table: &Table<'_>, job: &Service) -> bool {
+    let own = &job.spec.task.container;
+    let program = own.command.iter().chain(&own.args).next();
+    let original = own.labels.get(RUN_LABEL).and_then(|name| table.state.service_by_name(name));
+    table.starts_postgres(job)
+        || program.is_some_and(|path| SERVERS.iter().any(|name| Path::new(path).ends_with(name)))
+        || original.filter(|service| !service.spec.mode.is_job()).is_some_and(|service| {
+            let other = &service.stable_spec().task.container;
+            own.has_same_entrypoint(other) && own.words() == other.words()
+        })
 }
 
 /// The services of a stack may share a volume. But one that joins an earlier writer, with the same

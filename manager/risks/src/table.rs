@@ -16,6 +16,7 @@ use types::{Node, Service, ServiceId, Task};
 use volumes::{Volumes, image_key, image_paths, keys_of_image};
 
 use crate::row::{Row, mounts};
+use crate::second_writer::starts_server;
 use crate::task_count;
 
 /// The number of slots without tasks whose volumes are compared with those of other services.
@@ -100,8 +101,12 @@ impl<'s> Table<'s> {
     fn users_of(&self, source: &str) -> Rows<'s> {
         let mut rows = vec![];
         // A one-off job shares a volume on request, and does not continue the work of a service.
-        let owners = self.volumes.possible_owners(source).into_iter();
-        for service in owners.filter(|service| !service.spec.task.is_one_off()) {
+        // It only counts while it runs a server.
+        let counts = |service: &&Service| {
+            !service.spec.task.is_one_off()
+                || (!self.nodes_of_tasks(service).is_empty() && starts_server(self, service))
+        };
+        for service in self.volumes.possible_owners(source).into_iter().filter(counts) {
             rows.extend(self.rows(service));
             // Tasks keep the working spec for as long as an update is paused.
             let working = service.fallback().filter(|_| service.is_paused());

@@ -179,6 +179,11 @@ impl Expected {
 /// An existing volume keeps its driver options, whatever a mount declares.
 fn other_options(row: &Row<'_>) -> Option<Hazard> {
     let expected = Expected::of(row)?;
+    let past = row.past().iter().find(|past| {
+        past.volume.is_some_and(|volume| expected.differs_from(volume))
+            && admits(row.service, past.node)
+    })?;
+    let (node, name) = (past.node.hostname(), past.source);
     let (declared, actual, remedy) = match expected {
         Expected::External => (
             "lasting",
@@ -199,17 +204,15 @@ fn other_options(row: &Row<'_>) -> Option<Hazard> {
         Expected::Shared => (
             "shared storage",
             "files that only this node has",
-            "copy them to the server with `swarmctl volume export`, and use a new volume name",
+            &*format!(
+                "save them with `swarmctl volume export --node {node} --output {name}.tar {name}`, \
+                 unpack that on the server, and use a new volume name"
+            ),
         ),
     };
-    let past = row.past().iter().find(|past| {
-        past.volume.is_some_and(|volume| expected.differs_from(volume))
-            && admits(row.service, past.node)
-    })?;
     let problem = format!(
-        "service {} declares {row} as {declared}, but on node {} it has {actual}",
-        row.name(),
-        past.node.hostname()
+        "service {} declares {row} as {declared}, but on node {node} it has {actual}",
+        row.name()
     );
     let risk = row.risk(UnkeptData, problem, remedy);
     Some(Hazard {

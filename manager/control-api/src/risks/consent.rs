@@ -3,6 +3,9 @@
 //! A request accepts kinds by their names. Docker's clients have no option for that, so a write also
 //! accepts the kinds in a label that it sets. An explicit order accepts what it plainly says.
 
+use std::collections::BTreeSet;
+
+use risks::Table;
 use types::risk::{Risk, RiskKind, RiskKinds};
 use types::service::labels::ACCEPT;
 use types::{Labels, Service};
@@ -23,6 +26,16 @@ pub(crate) fn of_label(old: Option<&Labels>, new: &Labels) -> RiskKinds {
 }
 
 impl ControlApi {
+    /// Fails if a one-off job would be a second server on some data, unless the user accepts that.
+    pub(crate) fn accept_command(&self, job: &Service) -> Result<(), Error> {
+        let state = self.store.state();
+        let mut found = self.with_inputs(&BTreeSet::new(), |inputs| {
+            risks::of_command(&Table::new(&state, inputs), job)
+        });
+        self.accepted.accept(&mut found);
+        check(&found)
+    }
+
     /// Marks the risks of a write that the user has accepted.
     pub(crate) fn note_consent(&self, write: Write<'_>, risks: &mut [Risk]) {
         self.accepted.accept(&mut *risks);

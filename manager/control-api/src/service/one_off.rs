@@ -51,6 +51,7 @@ impl ControlApi {
         self.limit_one_off(&mut spec);
         let mut job = self.new_service(&self.store.state(), spec.clone())?;
         self.check_one_off(&job)?;
+        self.accept_command(&job)?;
         let image = spec.task.container.image.reference();
         if let Some(sealed) = image.and_then(|image| service.logins.get(image)) {
             // The encryption binds a login to the ID of its service.

@@ -84,3 +84,62 @@ async fn empty_password_of_a_database_is_a_risk_if_the_client_hides_unset_variab
         assert_eq!(created.risks.len(), expected, "{entry}");
     }
 }
+
+fn command_with_volumes(line: &str) -> crate::RunCommand {
+    let args = line.split(' ').map(str::to_owned).collect();
+    crate::RunCommand { service: "db".into(), args, has_volumes: true, ..Default::default() }
+}
+
+#[tokio::test]
+async fn command_starts_no_second_server() {
+    for (words, line, is_refused) in [
+        ("d:/d major15", "postgres --single", true),
+        ("/srv/d:/d major15", "pg_ctl start", true),
+        ("nfs:/d major15", "postgres", true),
+        ("d:/d", "/usr/sbin/mysqld --skip-grant-tables", true),
+        ("d:/d", "--repair", true),
+        ("d:/d worker", "worker --once", true),
+        ("d:/d major15", "psql -U postgres", false),
+        ("d:/d", "ls -l", false),
+        ("d:/d major15 0", "postgres", false),
+        ("d:/d worker swarm.writers=many", "worker", false),
+        ("d:/d ro worker", "worker", false),
+    ] {
+        let mut api = swarm().await.api;
+        api.create_service(spec("db", words)).await.unwrap();
+        let request = command_with_volumes(line);
+        api.run_command(request.clone()).await.unwrap();
+        api.accepted = types::risk::RiskKinds::default();
+        api.run_command(crate::RunCommand { has_volumes: false, ..request.clone() }).await.unwrap();
+        let refusal = api.run_command(request).await.err().map(|error| error.to_string());
+        let has_remedy = refusal.map(|text| text.contains("`swarmctl service scale db=0`"));
+        assert_eq!(has_remedy, is_refused.then_some(true), "{words}: {line}");
+    }
+}
+
+#[tokio::test]
+async fn service_does_not_start_beside_the_server_of_a_command() {
+    for (line, state, expected) in [
+        ("mysqld", TaskState::Running, "SecondWriter d"),
+        ("mysqld", TaskState::Failed, ""),
+        ("ls", TaskState::Running, ""),
+    ] {
+        let fixture = swarm().await;
+        let api = &fixture.api;
+        let db = api.create_service(spec("db", "d:/d 0")).await.unwrap().service;
+        let job = api.run_command(command_with_volumes(line)).await.unwrap().service;
+        fixture.add_task(1, &job, "n1", state).await;
+        let to = crate::UpdateTo::Spec(Box::new(spec("db", "d:/d")));
+        let image = ImageOptions::default();
+        let update = UpdateService { id: db.id, version: db.meta.version, to, image };
+        let risks = api.update_service(update).await.unwrap().risks;
+        assert_eq!(summary(&risks), expected, "{line} {state:?}");
+    }
+}
+
+#[tokio::test]
+async fn local_volume_with_the_options_of_a_server_has_a_command_that_saves_it() {
+    let created = swarm().await.api.create_service(spec("db", "old:/d own server")).await.unwrap();
+    let remedy = &created.risks[0].remedy;
+    assert!(remedy.contains("`swarmctl volume export --node n1 --output old.tar old`"), "{remedy}");
+}

@@ -15,8 +15,8 @@ use proto::control::list_deployments_request::Of;
 use tokio::time::Instant;
 use tonic::Code;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
-use types::deployment::ReturnedVolume;
 use types::deployment::data::{DataProgress, DataRollback};
+use types::deployment::{DeploymentView, ReturnedVolume};
 use types::{ChangePlan, Timestamp};
 
 pub(super) use self::choice::from_backup;
@@ -42,7 +42,7 @@ pub(crate) struct DataReturn<'c> {
 
 impl<'c> DataReturn<'c> {
     /// Finds the target and the saved copies. It changes nothing, and fails if a recorded copy has
-    /// gone, or if no volume can return.
+    /// gone, if no volume can return, or if the user must select one of two copies.
     pub(crate) async fn prepare(
         connection: &'c Connection,
         stack: &'c str,
@@ -53,13 +53,59 @@ impl<'c> DataReturn<'c> {
             this.choices = choice::begun(&this.rollback.data.volumes);
             return Ok(this);
         }
-        let trash = trash::list(connection).await?;
-        if !this.choose(&trash).await? {
-            return Err(this.without_copy(&trash).await);
+        let trash = this.find_copies().await?;
+        if to.is_none() {
+            this.check_first_attempt(&trash).await?;
+        }
+        Ok(this)
+    }
+
+    async fn find_copies(&mut self) -> Result<Trash, Error> {
+        let trash = trash::list(self.connection).await?;
+        if !self.choose(&trash).await? {
+            return Err(self.without_copy(&trash).await);
         }
         // Now that the managers know the volumes, they can tell whether others use them.
-        this.call(this.dry_run()).await?;
-        Ok(this)
+        self.call(self.dry_run()).await?;
+        Ok(trash)
+    }
+
+    /// Fails if the target is a plain rollback, and the data from before the undone release is saved
+    /// too. The later copy can have the damage of that release, and the earlier one lacks more writes.
+    #[boxed::local_future]
+    async fn check_first_attempt(&self, trash: &Trash) -> Result<(), Error> {
+        let stack = self.stack;
+        let target = self.rollback.data.target;
+        let history = deployments(self.connection, Of::Stack(stack.to_owned())).await?;
+        let earlier = with_same_data(&history, target).into_iter();
+        let Some(first) = self.first_with_copies(earlier, trash).await else { return Ok(()) };
+        Err(Error::Failed(format!(
+            "nothing was changed, because deployment {target} is a rollback that has kept the data \
+             of a later release: undo the last release with `swarmctl rollback --data --to {target} \
+             {stack}`, or also that earlier one, and all writes since, with `swarmctl rollback \
+             --data --to {first} {stack}`"
+        )))
+    }
+
+    /// The number of the first of these deployments to whose data the stack can return.
+    async fn first_with_copies(
+        &self,
+        views: impl Iterator<Item = &DeploymentView>,
+        trash: &Trash,
+    ) -> Option<u64> {
+        let entries = trash.nodes.iter().flat_map(|node| &node.entries);
+        let times: Vec<_> =
+            entries.filter_map(|entry| Some(entry.saved.as_ref()?.deployed_at)).collect();
+        for number in views.filter(|view| times.contains(&view.created_at)).map(|view| view.number)
+        {
+            if let Ok(mut other) =
+                Self::of_managers(self.connection, self.stack, Some(number)).await
+                && other.choose(trash).await.is_ok_and(|is_enough| is_enough)
+            {
+                return Some(number);
+            }
+        }
+        None
     }
 
     pub(super) fn new(connection: &'c Connection, stack: &'c str, source: Option<&'c str>) -> Self {
@@ -270,25 +316,16 @@ impl<'c> DataReturn<'c> {
                 errors.push(Error::Failed(format!("volume {label} {}", describe(fate))));
             }
         }
-        let entries = trash.nodes.iter().flat_map(|node| &node.entries);
-        let times: Vec<_> =
-            entries.filter_map(|entry| Some(entry.saved.as_ref()?.deployed_at)).collect();
         // Without the history, the error only lacks its first advice.
         let history = deployments(self.connection, Of::Stack(stack.to_owned())).await;
-        let earlier = history.iter().flatten().filter(|view| {
-            ![target, self.rollback.present].contains(&view.number)
-                && times.contains(&view.created_at)
-        });
-        for number in earlier.rev().map(|view| view.number) {
-            if let Ok(mut other) = Self::of_managers(self.connection, stack, Some(number)).await
-                && other.choose(trash).await.is_ok_and(|is_enough| is_enough)
-            {
-                errors.push(Error::Advice(format!(
-                    "The data of deployment {number} is saved: return to that with `swarmctl \
-                     rollback --data --to {number} {stack}`."
-                )));
-                break;
-            }
+        let is_other =
+            |view: &&DeploymentView| ![target, self.rollback.present].contains(&view.number);
+        let others = history.iter().flatten().filter(is_other).rev();
+        if let Some(number) = self.first_with_copies(others, trash).await {
+            errors.push(Error::Advice(format!(
+                "The data of deployment {number} is saved: return to that with `swarmctl rollback \
+                 --data --to {number} {stack}`."
+            )));
         }
         errors.push(Error::Advice(format!(
             "`swarmctl volume trash` lists the copies, and `swarmctl backup ls` the backups. If only \
@@ -301,8 +338,19 @@ impl<'c> DataReturn<'c> {
 
 /// Whether `rollback --data` would return a volume of the stack.
 pub(super) async fn has_saved_data(connection: &Connection, stack: &str) -> bool {
-    let prepared = Box::pin(DataReturn::prepare(connection, stack, None)).await;
-    prepared.is_ok_and(|data| data.progress() == DataProgress::Planned)
+    let Ok(mut data) = DataReturn::of_managers(connection, stack, None).await else { return false };
+    data.progress() == DataProgress::Planned && Box::pin(data.find_copies()).await.is_ok()
+}
+
+/// The earlier deployments with the settings of `target`, from which only plain rollbacks lead to it.
+/// The oldest one comes first. There are none unless `target` is such a rollback.
+fn with_same_data(history: &[DeploymentView], target: u64) -> Vec<&DeploymentView> {
+    let kept_data = |view: &DeploymentView| view.restores.filter(|_| !view.returns_data);
+    let origin = history.iter().find(|view| view.number == target).and_then(kept_data);
+    let mut same = Vec::from_iter(history.iter().filter(|view| {
+        view.number < target && origin == Some(view.restores.unwrap_or(view.number))
+    }));
+    same.split_off(same.iter().rposition(|view| kept_data(view).is_none()).unwrap_or(0))
 }
 
 /// The copy that a volume gets, such as `the copy of 2027-01-04 14:02:11 UTC, 9 minutes ago`.

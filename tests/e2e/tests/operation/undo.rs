@@ -223,3 +223,37 @@ fn deployer_saves_and_returns_the_volumes_of_two_nodes() {
     ci.run("rollback --data --yes");
     assert_eq!(history(lab.node(0))[2], "succeeded:rollback to 1 with data");
 }
+
+#[test]
+fn copy_of_a_retry_does_not_replace_the_one_from_before_the_first_attempt() {
+    let Some(lab) = swarm() else { return };
+    let manager = lab.node(0);
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let path = lab.dir().join("files").display().to_string();
+    std::fs::create_dir(&path).unwrap();
+    let release = |version: &str| {
+        laptop.write("compose.yaml", &SPREAD.replace("VERSION", version).replace("PATH", &path));
+        laptop.run("deploy");
+    };
+    let shell = |script: &str| {
+        wait_ok(script, || manager.ctl(&["exec", "shop_db", "busybox", "sh", "-c", script]))
+    };
+    release("1");
+    shell("echo first > /data/row");
+    release("2");
+    shell("echo damaged > /data/row");
+    for (version, last) in [("3", 3), ("4", 5)] {
+        laptop.run("rollback");
+        release(version);
+        for number in [1, last] {
+            let line = format!("`swarmctl rollback --data --to {number} shop`");
+            laptop.refuses("rollback --data --yes", &line);
+        }
+    }
+    laptop.run("rollback --data --yes --to 1");
+    assert_eq!(shell("busybox cat /data/row"), "first\n");
+
+    // After a return of the data, no damage is left.
+    release("5");
+    assert!(laptop.run("rollback --data --plan").contains("returns to deployment 7"));
+}

@@ -19,6 +19,7 @@ use types::container_spec::Mount;
 use types::node::NodeState;
 use types::service::labels::BACKUP;
 use types::stack::saving::WrittenData;
+use types::stack::volumes::Derived;
 use types::volume::{can_name, is_valid_volume_name};
 use types::volume_move::VolumeMove;
 use types::{Service, ServiceId};
@@ -443,7 +444,7 @@ pub(crate) fn label_problem(state: &State, service: &Service) -> Option<String> 
 }
 
 /// Whether a service has a volume that no backup saves, although its labels do not leave it out.
-/// Before `backup setup`, a global service does not count, because no remedy exists for it.
+/// Before `backup setup`, global services and jobs do not count, because that does not save them.
 fn has_unsaved_volume(state: &State, service: &Service, saving: &BTreeSet<ServiceId>) -> bool {
     let spec = &service.spec;
     let model = Volumes::new(state);
@@ -457,15 +458,29 @@ fn has_unsaved_volume(state: &State, service: &Service, saving: &BTreeSet<Servic
     let counts = if state.saves_all() {
         let has_run = state.tasks_of_service(service.id).any(|task| task.node_id.is_some());
         has_run
-            && !spec.mode.is_job()
+            && !spec.task.is_one_off()
             && !service.is_migration()
             && !spec.labels.contains_key(BACKUP)
     } else {
         spec.mode.replicas().is_some()
     };
+    // A job mostly has the image of its application, and thus an unused copy of each `VOLUME`. For a
+    // volume that a replicated service writes too, the labels of that service decide.
+    let is_own = |mount: &Mount| {
+        let writes = |user: &Arc<Service>| {
+            let mut mounts = saved_mounts(&user.spec.task);
+            user.spec.mode.replicas().is_some()
+                && mounts.any(|other| !other.read_only && other.source == mount.source)
+        };
+        !matches!(Derived::of(&mount.source), Some((_, Derived::Unnamed | Derived::Files)))
+            && !state.services_with_volume(&mount.source).any(writes)
+    };
     let is_unsaved = |mount: &Mount| {
         let is_only_read = mount.read_only && state.saves_all();
-        !is_only_read && !spec.leaves_unsaved(&mount.source) && !is_saved(&mount.source)
+        !is_only_read
+            && (!spec.mode.is_job() || is_own(mount))
+            && !spec.leaves_unsaved(&mount.source)
+            && !is_saved(&mount.source)
     };
     counts && !saving.contains(&service.id) && saved_mounts(&spec.task).any(is_unsaved)
 }
@@ -513,4 +528,51 @@ pub(crate) fn check_shared_volumes(state: &State, service: &Service) -> Result<(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use store::Action;
+    use types::container_spec::MountKind;
+    use types::service::ServiceMode;
+    use types::service::labels::UNSAVED;
+    use types::{Cluster, TaskState};
+
+    use super::*;
+    use crate::testing::{Fixture, service_named};
+
+    #[tokio::test]
+    async fn volume_that_only_a_job_writes_is_unsaved() {
+        for (source, read_only, unsaved, expected) in [
+            ("reports", false, None, true),
+            ("reports", true, None, false),
+            ("reports", false, Some("/d"), false),
+            ("cache", false, None, false),
+            ("shop.own.job.d", false, None, false),
+        ] {
+            let fixture = Fixture::single_manager().await;
+            let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
+            cluster.backups = Some(Backups { saves_all: true, ..Backups::default() });
+            fixture.commit(Action::Update(cluster.into())).await;
+            let mut spec = service_named("job");
+            spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+            spec.labels.extend(unsaved.map(|target| (UNSAVED.to_owned(), target.to_owned())));
+            Arc::make_mut(&mut spec.task).container.mounts = vec![Mount {
+                kind: MountKind::Volume,
+                source: source.into(),
+                target: "/d".into(),
+                read_only,
+                ..Mount::default()
+            }];
+            if source == "cache" {
+                let mut web = service_named("web");
+                web.task.clone_from(&spec.task);
+                fixture.api.create_service(web).await.unwrap();
+            }
+            let job = fixture.api.create_service(spec).await.unwrap().service;
+            fixture.add_task(1, &job, "n1", TaskState::Complete).await;
+            let named = fixture.api.list_backups().unsaved_services;
+            assert_eq!(named == ["job"], expected, "{source} {read_only} {unsaved:?}");
+        }
+    }
 }

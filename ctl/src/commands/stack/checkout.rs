@@ -86,7 +86,7 @@ impl<'a> FileSource<'a> {
         } else {
             survey_nodes(host, &connection, &project, &deployed, rules).await?
         };
-        if deployed.is_empty() && !is_deployer && !is_environment {
+        if deployed.is_empty() && !is_environment {
             let spec = project.stack();
             predecessors
                 .risks

@@ -61,8 +61,9 @@ impl Notes {
         self.earlier.directory.is_some()
     }
 
-    /// The warning if the files seem to be another application than the `deployed` one. Another
-    /// directory alone says nothing, because each checkout of a project has its own.
+    /// The warning if the files seem to be another application than the `deployed` one. Each
+    /// checkout of a project has its own directory. Without Git, only the user can tell a copy from a
+    /// second installation of the same programs, so a stack with data asks for a name.
     pub(super) fn other_application(
         &self,
         project: &Project,
@@ -71,10 +72,17 @@ impl Notes {
         if !self.has_earlier() || self.earlier.directory == self.present.directory {
             return None;
         }
+        let is_moved = self.earlier.inode.is_some() && self.earlier.inode == self.present.inode;
         let sign = match self.earlier.repository.zip(self.present.repository) {
             Some((earlier, present)) if earlier == present => return None,
             Some(_) => "of another Git project".to_owned(),
-            None => format!("with other services ({})", list(&displaced(project, deployed)?)),
+            None if let Some(names) = displaced(project, deployed) => {
+                format!("with other services ({})", list(&names))
+            }
+            None if is_moved || !deployed.iter().any(ServiceSpec::has_data_to_save) => return None,
+            None => {
+                format!("which may be a copy (then write \"name: {}\" in the file)", project.name)
+            }
         };
         Some(format!(
             "stack {} was deployed from another directory, {sign}, and these files would take over \
@@ -193,6 +201,29 @@ mod tests {
                 let warning = Notes { earlier, present }.other_application(&new, &deployed);
                 assert_eq!(warning.is_some(), expected, "{case}");
             }
+        }
+    }
+
+    #[test]
+    fn like_files_from_elsewhere_only_get_data_if_git_or_the_inode_connects_them() {
+        let new = project("db: {image: pg, volumes: ['/srv/db:/data']}");
+        let deployed = new.stack().services;
+        let place = |directory, inode, repository| FileNotes {
+            directory: Some(directory),
+            inode: Some(inode),
+            repository,
+            ..Default::default()
+        };
+        for (earlier, present, expected) in [
+            (place(1, 1, None), place(2, 2, None), true),
+            (place(1, 1, Some(7)), place(2, 2, None), true),
+            (place(1, 1, Some(7)), place(2, 2, Some(7)), false),
+            (place(1, 1, None), place(2, 1, None), false),
+            (place(1, 1, None), place(1, 2, None), false),
+        ] {
+            let case = format!("{earlier:?} {present:?}");
+            let warning = Notes { earlier, present }.other_application(&new, &deployed);
+            assert_eq!(warning.is_some(), expected, "{case}");
         }
     }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use compose::Input;
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
+use tonic::Code;
 use types::container_spec::MountKind;
 use types::risk::{Risk, RiskKind};
 use types::stack::FileNotes;
@@ -53,7 +54,11 @@ pub(super) async fn find(
     }
     let stacks = super::specs_by_stack(connection).await?;
     for (old, services) in stacks.iter().filter(|(old, services)| shares_data(new, old, services)) {
-        let earlier = Stored::read(connection, old).await?.notes;
+        let earlier = match Stored::read(connection, old).await {
+            // A deployer that only reads the other stack cannot continue it.
+            Err(error) if error.has_code(Code::FailedPrecondition) => continue,
+            stored => stored?.notes,
+        };
         // Another computer has another directory. There, only the repository or the services can tell.
         let is_elsewhere = match earlier.repository.zip(notes.repository) {
             Some((earlier, present)) => earlier == present,

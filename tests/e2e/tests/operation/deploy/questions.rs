@@ -1,6 +1,7 @@
 //! `swarmctl deploy` only asks and warns when it matters, and reads `depends_on` as Compose does.
 
 use harness::Lab;
+use harness::cgroup::{Controller, has_controllers};
 use harness::image::ImageRecipe;
 
 use super::DEPLOY;
@@ -28,6 +29,25 @@ fn deployment_is_quiet_unless_it_matters() {
     check_repeated_warnings(&laptop);
     check_other_directories(&lab, &laptop);
     check_dependencies(&lab, &laptop);
+    if has_controllers(&[Controller::Memory]) {
+        check_renamed_stack_of_deployer(&lab);
+    }
+}
+
+fn check_renamed_stack_of_deployer(lab: &Lab) {
+    let grants = "--allow image=busybox --allow managers";
+    let rest =
+        format!("{COMMON}  db: {{<<: *common, volumes: ['data:/data']}}\nvolumes: {{data: }}");
+    let ci = Laptop::of_deployer(lab, "shop", &format!("--stack shop --stack store {grants}"));
+    ci.write("compose.yaml", &rest);
+    ci.run(DEPLOY);
+    ci.write("compose.yaml", &format!("name: store{rest}"));
+    ci.refuses(DEPLOY, "stack store starts empty");
+    ci.run(&format!("{DEPLOY} --plan store"));
+
+    let ada = Laptop::of_deployer(lab, "trial", &format!("--stack trial --read shop {grants}"));
+    ada.write("compose.yaml", &rest);
+    ada.run(DEPLOY);
 }
 
 const WIKI: &str = "wiki: {<<: *common, cpu_count: 1, environment: [KEY], env_file: env}";
@@ -66,6 +86,9 @@ fn check_other_directories(lab: &Lab, laptop: &Laptop) {
     laptop.write("../copy/docker/compose.yaml", &format!("{COMMON}  {WIKI}\n  {DB}"));
     laptop.write("../copy/docker/env", "OTHER=ab");
     laptop.write("../copy/docker/.env", "KEY=ab");
+    laptop.refuses(&in_directory("copy"), "write \"name: docker\"");
+    let named = format!("name: docker\n{COMMON}  {WIKI}\n  {DB}");
+    laptop.write("../copy/docker/compose.yaml", &named);
     laptop.run(&format!("{} --plan", in_directory("copy")));
     laptop.run(&in_directory("copy"));
     // A name on the command line is a decision.

@@ -168,9 +168,11 @@ impl From<volume::Error> for Error {
                 ErrorKind::NoSpace
             }
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
-            Cause::Busy { .. } | Cause::Kept(_) | Cause::External(_) | Cause::NotEmpty(_) => {
-                ErrorKind::Conflict
-            }
+            Cause::Busy { .. }
+            | Cause::Kept(_)
+            | Cause::OfPlugin(_)
+            | Cause::External(_)
+            | Cause::NotEmpty(_) => ErrorKind::Conflict,
             Cause::Plugin { .. } | Cause::Undetermined { .. } => ErrorKind::External,
             Cause::File(_) | Cause::Newer(_) | Cause::Differs(_) | Cause::Transfer(_) => {
                 ErrorKind::Internal

@@ -163,7 +163,8 @@ impl LocalContainers {
         if stored.is_err() {
             executor.remove_local(&task).await?;
             executor.networks().remove_container(id);
-            self.remove_anonymous_volumes(&task.spec).await;
+            let is_scratch = true;
+            self.remove_anonymous_volumes(&task.spec, is_scratch).await;
             entry.remove_file().await?;
             return stored;
         }

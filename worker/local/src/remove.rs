@@ -113,7 +113,7 @@ impl LocalContainers {
         executor.remove_local(&Arc::new(container.task())).await?;
         crash_point();
         if with_volumes {
-            self.remove_anonymous_volumes(&container.spec.task).await;
+            self.remove_anonymous_volumes(&container.spec.task, container.spec.auto_remove).await;
         }
         crash_point();
         entry.remove_file().await?;
@@ -132,13 +132,20 @@ impl LocalContainers {
     }
 
     /// Removes the anonymous volumes, except those that other containers use or services own.
-    pub(crate) async fn remove_anonymous_volumes(&self, spec: &TaskSpec) {
+    /// `is_scratch` means that their container was never meant to stay.
+    pub(crate) async fn remove_anonymous_volumes(&self, spec: &TaskSpec, is_scratch: bool) {
+        let volumes = self.shared.executor.volumes();
         for mount in &spec.container.mounts {
             let labels = &mount.volume.labels;
             if mount.kind != MountKind::Volume || !labels.contains_key(ANONYMOUS_LABEL) {
                 continue;
             }
-            match self.shared.executor.volumes().remove_unowned(&mount.source).await {
+            let removed = if is_scratch {
+                volumes.clean_up(&mount.source).await
+            } else {
+                volumes.remove_unowned(&mount.source).await
+            };
+            match removed {
                 Ok(_)
                 | Err(
                     volume::Error::InUse { .. }

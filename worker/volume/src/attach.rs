@@ -328,7 +328,7 @@ impl VolumeStore {
             state.users.get(&task).map_or_else(|| task.to_string(), |user| user.name.clone());
         drop(state);
         for volume in &own {
-            self.keep(volume, Some(name.clone()), Intent::GiveUp)?;
+            self.keep(volume, Some(name.clone()), Intent::Cleanup)?;
         }
         if !own.is_empty() {
             self.shared.directory.remove_of_task(task)?;

@@ -328,7 +328,7 @@ impl Root {
 
     fn volume_data(&self, name: &str) -> Result<Option<DockerData>, Error> {
         let has_files = self.volume(name)?.map_or(Ok(false), |dir| has_entries(&dir))?;
-        let is_random = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_random = crate::volume::is_random_name(name);
         let data = if is_random { DockerData::UnnamedVolume } else { DockerData::NamedVolume };
         Ok(has_files.then_some(data))
     }

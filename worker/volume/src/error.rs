@@ -74,6 +74,11 @@ pub enum Error {
          for good with `volume rm --force {0}`"
     )]
     NoRoomInTrash(String),
+    #[error(
+        "the trash cannot keep volume {0}, because a plugin has its data: delete that for good, and \
+         for all nodes, with `volume rm --force {0}`"
+    )]
+    OfPlugin(String),
     #[error("the data of {0} is missing: mount its disk")]
     MissingPath(String),
     /// An absolute path cannot be saved or restored. The reason is a clause.

@@ -33,7 +33,7 @@ use types::volume_trash::{TrashEntry, TrashReason};
 
 pub(crate) use self::policy::Worth;
 use crate::directory::Directory;
-use crate::volume::Volume;
+use crate::volume::{Volume, is_random_name};
 
 /// The age below which a volume is probably from a test, a one-off command or a crash loop.
 const SHORT_LIFE: Duration = Duration::from_hours(1);
@@ -62,9 +62,9 @@ impl Record {
         self.entry.saved.is_some() && self.entry.volume == volume
     }
 
-    /// Whether it has gone with a task or in a prune, so that no user knows its ID.
+    /// Whether it has gone with a task or in a prune, or no user has given it a name.
     fn is_unwanted(&self) -> bool {
-        self.is_pruned || self.entry.task.is_some()
+        self.is_pruned || self.entry.task.is_some() || is_random_name(&self.entry.volume)
     }
 }
 

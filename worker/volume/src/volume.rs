@@ -169,6 +169,11 @@ impl Volume {
     }
 }
 
+/// Whether a name has the form that a volume gets if its user gives it none.
+pub(crate) fn is_random_name(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// A volume with its users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeSummary {

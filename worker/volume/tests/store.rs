@@ -272,7 +272,8 @@ async fn unmount_precedes_the_next_mount_and_the_removal() {
         store.unmount(task);
     }
     store.release(task).unwrap();
-    store.remove("media").await.unwrap();
+    assert!(matches!(store.remove("media").await, Err(Error::OfPlugin(_))));
+    store.force_removal("media").await.unwrap();
     let requests = requests.lock();
     let expected = ["Mount", "Unmount", "Mount", "Unmount", "Remove"]
         .map(|method| format!("VolumeDriver.{method}"));

@@ -120,7 +120,7 @@ async fn restore_needs_an_unused_volume_and_takes_the_entry() {
 }
 
 #[tokio::test]
-async fn empty_and_new_unnamed_volumes_are_deleted_at_once() {
+async fn empty_volumes_and_new_ones_of_passing_containers_are_deleted_at_once() {
     let now = Timestamp::now().0;
     // The time of creation in the future is that of a wrong clock.
     for (created_at, is_kept) in [(now, false), (now - YEAR_NANOS, true), (now + YEAR_NANOS, true)]
@@ -132,9 +132,18 @@ async fn empty_and_new_unnamed_volumes_are_deleted_at_once() {
         let metadata = store.root().join(&name).join("volume.json");
         edit_json(&metadata, |volume| volume["created_at"] = created_at.into());
         let store = open(dir.path());
-        store.remove_unowned(&name).await.unwrap();
+        store.clean_up(&name).await.unwrap();
         assert_eq!(names(&store), Vec::from_iter(is_kept.then_some(name)), "{created_at}");
     }
+}
+
+#[tokio::test]
+async fn new_unnamed_volume_is_kept_if_a_user_removes_it() {
+    let (_dir, store) = new_store();
+    remove_new(&store, named(""), "rows").await;
+    let name = create(&store, named(""), "rows").await;
+    store.remove_unowned(&name).await.unwrap();
+    assert_eq!(entries(&store).len(), 2);
 }
 
 #[tokio::test]

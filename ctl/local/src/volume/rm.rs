@@ -12,12 +12,12 @@ use proto::daemon::RemoveVolumeRequest;
   swarmctl volume rm db
   swarmctl volume rm --force db cache
 
-For seven days, `swarmctl volume restore` brings a volume back. A plugin deletes its data at once.")]
+For seven days, `swarmctl volume restore` brings a volume back. That of a plugin needs --force.")]
 pub struct Rm {
     /// Volume name
     #[arg(required = true, value_name = "VOLUME")]
     volumes: Vec<String>,
-    /// Ignore a missing volume, and delete the data if the disk has no room for it in the trash
+    /// Ignore a missing volume, and delete for good the data that the trash cannot keep
     #[arg(short, long)]
     force: bool,
 }

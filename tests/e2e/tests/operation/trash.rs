@@ -123,22 +123,23 @@ fn check_stack(lab: &Lab, shop: &Laptop) {
     assert_eq!(read_rows(second, "shop_new"), "new orders");
 }
 
-/// A volume without a name is only kept after its first hour, so the test changes its record.
-fn check_unnamed(lab: &mut Lab) {
+/// A young volume without a name is kept, unless its container removes itself.
+fn check_unnamed(lab: &Lab) {
     let worker = lab.node(1);
-    worker.run("create --name old --network none -v /data busybox:1");
-    let listed = worker.run("volume ls -q");
-    let volume = listed.lines().find(|name| name.len() == 64).unwrap().to_owned();
+    let entries = || worker.run("volume trash --quiet");
+    let before = entries();
+    worker.run("run --rm --network none -v /data --entrypoint busybox busybox:1 touch /data/rows");
+    let unnamed = || {
+        let listed = worker.run("volume ls -q");
+        listed.lines().find(|name| name.len() == 64).map(str::to_owned)
+    };
+    wait_until("the removal", || Ok(unnamed().is_none()));
+    assert_eq!(entries(), before);
+
+    worker.run("create --name young --network none -v /data busybox:1");
+    let volume = unnamed().unwrap();
     write_rows(worker, &volume, "rows");
-    let path = worker.state_dir().join(format!("volumes/{volume}/volume.json"));
-    lab.node_mut(1).power_off();
-    let mut stored: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-    stored["created_at"] = 1.into();
-    fs::write(&path, stored.to_string()).unwrap();
-    lab.node_mut(1).power_on().unwrap();
-    let worker = lab.node(1);
-    worker.start_daemon().unwrap();
-    wait_until("the removal", || Ok(worker.try_run("rm --volumes old").is_ok()));
+    worker.run("rm --volumes young");
     worker.run(&format!("volume restore --as found {volume}"));
     assert_eq!(read_rows(worker, "found"), "rows");
 }
@@ -156,5 +157,5 @@ fn every_removal_of_a_volume_can_be_undone() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let flags = "--stack shop --allow image=busybox --allow managers";
     check_stack(&lab, &Laptop::of_deployer(&lab, "shop", flags));
-    check_unnamed(&mut lab);
+    check_unnamed(&lab);
 }

@@ -23,16 +23,19 @@ pub struct RemovedVolumes {
 pub(crate) enum Intent {
     /// The user has named the volume or its stack.
     GiveUp,
-    /// The same, and the data may be deleted if the trash has no room.
+    /// The same, and the data may be deleted if the trash cannot keep it.
     Force,
     /// The user has only asked to remove what is unused.
     Prune,
+    /// The volume goes with a container that was never meant to stay, as after `run --rm`.
+    Cleanup,
 }
 
 impl RemovedVolumes {
     pub(crate) fn add(&mut self, name: &str, intent: Intent) {
         self.retain(|other| other != name);
-        let given_up = (intent != Intent::Prune).then_some(&mut self.given_up);
+        let given_up =
+            matches!(intent, Intent::GiveUp | Intent::Force).then_some(&mut self.given_up);
         for names in given_up.into_iter().chain([&mut self.all]) {
             names.push_back(name.to_owned());
             if names.len() > NAMES_MAX {

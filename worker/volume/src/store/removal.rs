@@ -154,6 +154,12 @@ impl VolumeStore {
         self.remove_unless(name, Volume::is_kept, Intent::Prune).await
     }
 
+    /// Like [`Self::remove_unowned`], for a container that removes itself. The trash keeps no young
+    /// volume of that kind.
+    pub async fn clean_up(&self, name: &str) -> Result<Removed, Error> {
+        self.remove_unless(name, Volume::is_kept, Intent::Cleanup).await
+    }
+
     /// Removes a volume, also if a service owns it.
     ///
     /// # Errors
@@ -162,7 +168,7 @@ impl VolumeStore {
         self.remove_named(name, Intent::GiveUp).await
     }
 
-    /// Like [`Self::remove`], but deletes the data if the trash has no room for it.
+    /// Like [`Self::remove`], but deletes the data if a plugin has it, or the trash has no room.
     pub async fn force_removal(&self, name: &str) -> Result<Removed, Error> {
         self.remove_named(name, Intent::Force).await
     }
@@ -197,8 +203,11 @@ impl VolumeStore {
             (volume, removal)
         };
         if volume.is_of_plugin() {
-            self.shared.finish_unmounts(|unmounted, _task| unmounted == name).await;
             let plugins = &self.shared.plugins;
+            if intent == Intent::GiveUp && !plugins.managed.is_missing(&volume.driver) {
+                return Err(Error::OfPlugin(volume.name));
+            }
+            self.shared.finish_unmounts(|unmounted, _task| unmounted == name).await;
             let remove = || plugins.remove(&volume.driver, name);
             plugins.call_or_recreate(&volume, remove).await?;
         }

@@ -190,11 +190,12 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Whether the files of a volume become an entry when it is removed or replaced.
-    fn is_worth_keeping(&self, volume: &Volume) -> bool {
-        let is_unnamed = volume.task.is_some() || volume.labels.contains_key(ANONYMOUS_LABEL);
+    /// Whether the files of a volume become an entry when it is removed. A crash loop or a series of
+    /// one-off containers would fill the trash with young ones.
+    fn is_worth_keeping(&self, volume: &Volume, intent: Intent) -> bool {
         // A restored or imported volume has data that a user wanted.
-        let is_scratch = is_unnamed && volume.imported_at.is_none() && is_short_lived(volume);
+        let is_scratch =
+            intent == Intent::Cleanup && volume.imported_at.is_none() && is_short_lived(volume);
         volume.has_directory() && !is_scratch && self.shared.directory.has_files(volume)
     }
 
@@ -208,7 +209,7 @@ impl VolumeStore {
         intent: Intent,
     ) -> Result<Disposal, Error> {
         let directory = &self.shared.directory;
-        if !self.is_worth_keeping(volume) {
+        if !self.is_worth_keeping(volume, intent) {
             return Ok(Disposal::NothingKept);
         }
         let mut record = self.shared.trash.new_record(volume, TrashReason::Removed);

@@ -60,7 +60,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     let script = format!(
         "id=$(docker plugin ls -q); docker plugin disable $id; docker plugin set $id TOKEN=2
          docker plugin enable $id; docker inspect -f '{{{{.Settings.Env}}}}' $id | grep TOKEN=2
-         docker volume rm media; {operator} plugin disable $id; {operator} plugin rm $id"
+         docker volume rm --force media; {operator} plugin disable $id; {operator} plugin rm $id"
     );
     docker.sh(&script).unwrap();
     assert!(!has_leftovers(node));
@@ -102,7 +102,7 @@ fn service_uses_the_plugin_of_another_node() {
 
     lab.node(0).run("service rm web");
     let worker = lab.node(1);
-    wait_until("an unused volume", || Ok(worker.try_run("volume rm media").is_ok()));
+    wait_until("an unused volume", || Ok(worker.try_run("volume rm --force media").is_ok()));
     worker.run("leave");
     assert_eq!(worker.run("plugin ls --format {{.Enabled}}"), "true\n");
 }
@@ -145,7 +145,8 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     std::fs::write(remote.join("kept"), "").unwrap();
     let list = node.run("run --rm -v media:/data busybox:1 /bin/busybox ls /data");
     assert_eq!(list, "kept\n");
-    node.run("volume rm media");
+    node.refuses("volume rm media", "`volume rm --force media`");
+    node.run("volume rm --force media");
 }
 
 #[test]

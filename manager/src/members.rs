@@ -20,9 +20,10 @@ mod timeouts;
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use raft::Raft;
 use store::{Action, Change, Event, Object, Watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use types::{Cluster, Node, NodeId, NodeRole};
 
 use self::plan::{Step, Undeclared, plan};
@@ -67,7 +68,7 @@ async fn reconcile(context: &LoopContext) {
         let retry_at = (!steps.is_empty()).then(|| Instant::now() + RETRY_PAUSE);
         let wake_at = [retry_at, undeclared.next_removal()].into_iter().flatten().min();
         tokio::select! {
-            () = sleep_until_some(wake_at) => {}
+            Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
             () = group_changed(raft, &raft_status) => {}
             () = nodes_changed(&mut watch, |version| {
                 monitor.record_run(system.now(), version, steps.len());
@@ -87,13 +88,6 @@ async fn execute_first_possible(context: &LoopContext, steps: &[Step]) -> bool {
         context.monitor.record_error(context.leader.system.now(), problem);
     }
     false
-}
-
-async fn sleep_until_some(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Waits until the members, their reachability or `is_changing` differ from the last plan.

@@ -124,12 +124,8 @@ fn is_set(object: &Map<String, Value>, path: &str) -> bool {
 
 fn is_zero_value(value: &Value) -> bool {
     match value {
-        Value::Null => true,
-        Value::Bool(flag) => !flag,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(values) => values.is_empty(),
         Value::Object(fields) => fields.values().all(is_zero_value),
+        other => docker_wire::is_blank(other),
     }
 }
 

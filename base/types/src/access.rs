@@ -2,7 +2,6 @@
 //! tokens, remote clients, and the managers that have lost access. Also the logins for registries.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
@@ -52,11 +51,12 @@ impl RegistryLogin {
 }
 
 /// A join token with an optional expiry and usage limit.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 pub struct NamedToken {
     /// Role that nodes join with.
     pub role: NodeRole,
     /// Text of the token. It contains the digest of the root CA at the time of its creation.
+    #[debug(skip)] // Logs must never contain a token.
     pub token: String,
     pub created_at: Timestamp,
     /// `None` means that the token does not expire.
@@ -79,19 +79,6 @@ impl NamedToken {
         } else {
             None
         }
-    }
-}
-
-impl fmt::Debug for NamedToken {
-    /// Omits the token, because logs must never contain one.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NamedToken")
-            .field("role", &self.role)
-            .field("expires_at", &self.expires_at)
-            .field("uses_max", &self.uses_max)
-            .field("uses", &self.uses)
-            .field("node", &self.node)
-            .finish_non_exhaustive()
     }
 }
 

@@ -337,7 +337,9 @@ impl fmt::Debug for ClusterLock {
 }
 
 /// Root CA certificate and key, and the permanent join tokens. Users never receive it as a whole.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+// Only the certificate, because logs must never contain keys or tokens.
+#[debug("RootCaState {{ cert_pem: {cert_pem:?}, .. }}")]
 pub struct RootCaState {
     /// PEM certificate of the root CA. Join tokens contain the digest of exactly these bytes.
     /// During a root rotation nodes also trust its successor: see [`RootCaState::bundle_pem`].
@@ -362,13 +364,6 @@ impl RootCaState {
             bundle.push('\n');
         }
         bundle + new_root_pem
-    }
-}
-
-impl fmt::Debug for RootCaState {
-    /// Shows only the certificate, because logs must never contain keys or tokens.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootCaState").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
     }
 }
 

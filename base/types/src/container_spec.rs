@@ -195,7 +195,7 @@ pub struct Healthcheck {
     pub retries: u32,
 }
 
-/// Reads `null` as the default value, because the health check of an image may contain it.
+/// Reads `null` as the default value. Go writes it for empty values in health checks and profiles.
 fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,

@@ -1,6 +1,5 @@
 //! Clock and random source of a component: those of the machine, or simulated ones.
 
-use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -9,7 +8,8 @@ use crate::Timestamp;
 use crate::id::{OsRandom, RandomSource};
 
 /// Clones share the clock and the sequence of random bytes.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("System {{ now: {:?} }}", self.now())]
 pub struct System {
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     random: SharedRandom,
@@ -43,12 +43,6 @@ impl System {
     pub fn random_u32(&self) -> u32 {
         let bytes = self.random().bytes();
         u32::from_be_bytes(*bytes.first_chunk::<4>().expect("16 bytes contain 4"))
-    }
-}
-
-impl fmt::Debug for System {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("System").field("now", &self.now()).finish()
     }
 }
 

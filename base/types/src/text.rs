@@ -9,8 +9,6 @@ pub mod similar;
 pub mod size;
 
 use std::cmp::Ordering;
-use std::fmt;
-use std::ops::Deref;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -28,8 +26,11 @@ pub trait Value: FromStr<Err: Clone> + Clone {
 ///
 /// The control API rejects an invalid text. The store and messages can contain one nevertheless,
 /// for example from another release. It is kept, and only code that needs its value fails.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug, derive_more::Deref, derive_more::Display)]
+#[debug("{text:?}")]
+#[display("{text}")]
 pub struct Text<T: Value> {
+    #[deref(forward)]
     text: String,
     value: Result<T, T::Err>,
 }
@@ -66,26 +67,6 @@ impl<T: Value> From<&str> for Text<T> {
 impl<T: Value> Default for Text<T> {
     fn default() -> Self {
         String::new().into()
-    }
-}
-
-impl<T: Value> Deref for Text<T> {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.text
-    }
-}
-
-impl<T: Value> fmt::Display for Text<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self)
-    }
-}
-
-impl<T: Value> fmt::Debug for Text<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&**self, f)
     }
 }
 

@@ -131,7 +131,8 @@ fn soft_and_hard(limits: &Item) -> String {
     format!("{}:{}", limit("soft").unwrap_or_default(), limit("hard").unwrap_or_default())
 }
 
-fn is_url(text: &str) -> bool {
+#[must_use]
+pub fn is_url(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@")
 }
 

@@ -57,7 +57,7 @@ mod unsupported;
 mod used_files;
 mod user_path;
 
-pub use build::Build;
+pub use build::{Build, is_url};
 pub use containers::{Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL};
 pub use develop::{Reaction, WatchRule};
 pub use dotenv::literal_variables;

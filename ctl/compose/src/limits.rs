@@ -1,6 +1,7 @@
 //! Resources of a service: `deploy.resources`, and keys outside of `deploy` such as `mem_limit`.
 
 use syntax::amount::nano_cpus;
+use syntax::count_or_unlimited;
 use types::container_spec::Device;
 use types::local::CPU_PERIOD_DEFAULT;
 use types::resources::{BlockIoKind, BlockIoLimit, ResourceRequirements};
@@ -47,14 +48,6 @@ fn generic_resource(item: &Item) -> Option<(String, u64)> {
     let amount = spec.number("value").unwrap_or(1);
     spec.report_unknown_keys();
     Some((kind, amount))
-}
-
-/// Parses a count. Compose files write -1 for unlimited, which is 0 in a spec.
-fn count_or_unlimited(text: &str) -> Result<u64, String> {
-    match text {
-        "-1" => Ok(0),
-        text => syntax::count(text),
-    }
 }
 
 /// The limit of `cpus`, or of `cpu_quota` and `cpu_period`, for which 0 means "not set".

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ctl_client::connection::connect::Connection;
 use ctl_client::connection::context::{self, ContextStore};
 use ctl_client::error::Error;
+use ctl_client::flags::node::nodes;
 use futures::stream::FuturesOrdered;
 use futures::{StreamExt as _, TryFutureExt as _};
 use proto::control::{ListNetworksRequest, ListTasksRequest};
@@ -15,7 +16,7 @@ use proto::local::ListRequest;
 use types::missing::{Missing, NameKind};
 use types::similar::similar;
 use types::stack::STACK_LABEL;
-use types::{ConfigId, Node, SecretId, Service};
+use types::{ConfigId, SecretId, Service};
 
 use super::Selection;
 use crate::commands::content::commands::ContentKind as _;
@@ -114,9 +115,12 @@ async fn in_swarm(connection: &Connection, kind: NameKind) -> Result<Vec<String>
                 .filter_map(|view| Some(view.to_network().ok()?.spec.name))
                 .collect()
         }
-        NameKind::Node => nodes(connection).await?.map(|node| node.hostname()).collect(),
+        NameKind::Node => {
+            nodes(connection).await?.into_iter().map(|node| node.hostname()).collect()
+        }
         NameKind::Volume => {
-            let described = nodes(connection).await?.filter_map(|node| node.description);
+            let described =
+                nodes(connection).await?.into_iter().filter_map(|node| node.description);
             described.flat_map(|node| node.volumes).map(|volume| volume.name).collect()
         }
         NameKind::Route => {
@@ -145,10 +149,6 @@ async fn in_swarm(connection: &Connection, kind: NameKind) -> Result<Vec<String>
         }
         NameKind::Container | NameKind::Context | NameKind::Image | NameKind::Plugin => vec![],
     })
-}
-
-async fn nodes(connection: &Connection) -> Result<impl Iterator<Item = Node>, Error> {
-    Ok(connection.list_nodes().await?.into_iter().map(|view| view.node))
 }
 
 async fn services(connection: &Connection) -> Result<impl Iterator<Item = Service>, Error> {

@@ -29,7 +29,8 @@ pub type OwnImages = Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
 pub(crate) const STALE_RETRIES_MAX: usize = 8;
 
 /// Implements the requests of users. Clones share all data.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ControlApi {{ version: {:?} }}", self.state_version())]
 pub struct ControlApi {
     /// The kind of sender of the request, which decides what the results may contain.
     pub(crate) caller: Caller,
@@ -246,12 +247,6 @@ fn attach_trace(actions: &mut [Action], trace: Option<TraceContext>) {
         {
             Arc::make_mut(service).trace = trace;
         }
-    }
-}
-
-impl std::fmt::Debug for ControlApi {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ControlApi").field("version", &self.state_version()).finish()
     }
 }
 

@@ -31,7 +31,7 @@ use types::{NetworkId, NodeId, ServiceId, TaskId};
 
 pub(crate) use audit::Stale;
 pub(crate) use derive::{is_peer, networks_of_node};
-pub(crate) use dirty::{DirtyRecord, Recipients, dirty_records};
+pub(crate) use dirty::{DirtyRecord, Recipients, dirty_records, networks_of};
 pub(crate) use records::SharedRecords;
 
 use self::records::Record;

@@ -20,10 +20,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{NetworkId, Task, TaskId, TaskState, Timestamp};
+use types::{Task, TaskId, TaskState, Timestamp};
 
 use crate::absences::Absences;
 use crate::audiences::Audiences;
+use crate::endpoints::networks_of;
 
 /// Longest time for which other nodes delay a stop.
 pub(crate) const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,10 +65,6 @@ pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestam
     let is_held =
         must_wait(&before, task) && absences.is_node_awaited_on(&networks_of(task).collect());
     is_held.then_some(before)
-}
-
-fn networks_of(task: &Task) -> impl Iterator<Item = NetworkId> {
-    task.attachments.iter().map(|attachment| attachment.network)
 }
 
 /// The stops that a session has not sent yet.

@@ -9,7 +9,8 @@ use std::net::IpAddr;
 
 use imbl::{OrdMap, OrdSet};
 use ipnet::IpNet;
-use types::network::{NetworkDriver, Protocol, PublishMode, PublishedPort, Subnet};
+use types::address_conflict::{exclusive_subnets, overlap};
+use types::network::{Protocol, PublishMode, PublishedPort, Subnet};
 use types::{Network, NetworkId, Service, ServiceId, Task, TaskId};
 
 use crate::{AddressRange, Object};
@@ -302,27 +303,10 @@ pub fn allocated_port(service: &Service, requested: &PublishedPort) -> Option<u1
 /// The first pair of overlapping address ranges, with that of `network` first. Ranges of `macvlan`
 /// and `ipvlan` networks may overlap, because these networks use separate devices.
 pub(crate) fn networks_overlap(network: &Network, other: &Network) -> Option<(IpNet, IpNet)> {
-    let other_ranges = exclusive_ranges(other);
-    exclusive_ranges(network).iter().find_map(|mine| {
-        let theirs = other_ranges
-            .iter()
-            .find(|theirs| mine.contains(&theirs.network()) || theirs.contains(&mine.network()))?;
-        Some((*mine, *theirs))
-    })
-}
-
-/// Address ranges that a network uses exclusively.
-fn exclusive_ranges(network: &Network) -> BTreeSet<IpNet> {
-    let is_exclusive = match network.spec.driver {
-        NetworkDriver::Overlay | NetworkDriver::Bridge => !network.spec.config_only,
-        NetworkDriver::Macvlan
-        | NetworkDriver::Ipvlan
-        | NetworkDriver::Host
-        | NetworkDriver::None => false,
-    };
-    let requested = network.spec.pools.iter().map(|pool| pool.subnet);
-    let allocated = network.subnets.iter().map(|subnet| subnet.subnet);
-    if is_exclusive { requested.chain(allocated).collect() } else { BTreeSet::new() }
+    let other_ranges = BTreeSet::from_iter(exclusive_subnets(other));
+    BTreeSet::from_iter(exclusive_subnets(network))
+        .into_iter()
+        .find_map(|mine| Some((mine, *other_ranges.iter().find(|theirs| overlap(&mine, theirs))?)))
 }
 
 #[cfg(test)]

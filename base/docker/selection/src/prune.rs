@@ -38,12 +38,9 @@ pub fn until<'a>(
     values: impl IntoIterator<Item = &'a str>,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, Error> {
-    let mut times = vec![];
-    for text in values {
-        times
-            .push(timestamp::point(text, now).map_err(|problem| invalid("until", text, &problem))?);
-    }
-    Ok(times.into_iter().min())
+    let parse =
+        |text| timestamp::point(text, now).map_err(|problem| invalid("until", text, &problem));
+    Ok(values.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?.into_iter().min())
 }
 
 #[cfg(test)]

@@ -44,6 +44,11 @@ pub fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
+/// Parses a limit. Docker writes -1 for unlimited, which is 0 in a spec.
+pub fn count_or_unlimited(text: &str) -> Result<u64, String> {
+    if text == "-1" { Ok(0) } else { count(text) }
+}
+
 /// Parses an unsigned number. Negative numbers have their own error.
 pub fn count(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| {

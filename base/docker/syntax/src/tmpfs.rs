@@ -3,6 +3,7 @@
 use types::container_spec::{Mount, MountKind};
 
 use super::amount;
+use super::env::name as name_of;
 
 /// Pairs `(flag, default)` of `mount`. The flag `dirsync` is missing, because it has no opposite.
 const FLAGS: [(&str, &str); 6] = [
@@ -81,10 +82,6 @@ fn check_option(option: &str) -> Result<(), String> {
         }
     };
     if is_valid { Ok(()) } else { Err(format!("the value of {option:?} must be {expected}")) }
-}
-
-fn name_of(option: &str) -> &str {
-    option.split_once('=').map_or(option, |(name, _)| name)
 }
 
 #[cfg(test)]

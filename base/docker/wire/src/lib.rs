@@ -26,6 +26,7 @@ pub mod task;
 pub mod task_spec;
 pub mod volume;
 
+pub use omitted::is_blank;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use types::Timestamp;
 pub use types::is_default;

@@ -12,7 +12,8 @@ use types::volume::VolumeOptions;
 const ROOT: &str = "";
 
 /// Whether a value is the one that Go gives a field that is not set, or an empty object.
-pub(crate) fn is_blank(value: &Value) -> bool {
+#[must_use]
+pub fn is_blank(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(is_set) => !is_set,

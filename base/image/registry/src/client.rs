@@ -23,7 +23,6 @@ mod unmoved;
 mod upload;
 mod url;
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +102,8 @@ impl Default for Options {
 
 /// A client of container registries. Clones share connections, tokens and the pauses that a
 /// registry demands with `Retry-After`.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Client {{ .. }}")]
 pub struct Client {
     inner: Arc<Inner>,
     /// Maximum number of consecutive attempts at a registry that make no progress.
@@ -122,12 +122,6 @@ struct Inner {
     options: Options,
     system_certificates: Arc<TrustedCertificates>,
     session: Session,
-}
-
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").finish_non_exhaustive()
-    }
 }
 
 impl Client {

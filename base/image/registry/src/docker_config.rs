@@ -45,6 +45,8 @@ pub enum ConfigError {
 }
 
 /// The configuration of a user's Docker client. Unknown settings are preserved.
+#[derive(derive_more::Debug)]
+#[debug("DockerConfig {{ path: {path:?}, .. }}")]
 pub struct DockerConfig {
     path: PathBuf,
     settings: Map<String, Value>,
@@ -197,12 +199,6 @@ impl DockerConfig {
 
     fn invalid(&self, reason: &str) -> ConfigError {
         ConfigError::Invalid { origin: self.path.display().to_string(), reason: reason.to_owned() }
-    }
-}
-
-impl std::fmt::Debug for DockerConfig {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DockerConfig").field("path", &self.path).finish_non_exhaustive()
     }
 }
 

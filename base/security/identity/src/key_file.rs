@@ -4,7 +4,6 @@
 //! - The *unlock key* (`kek`, key encryption key) can encrypt this file, which is then *locked*.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -76,7 +75,8 @@ impl DataKey {
 }
 
 /// A private key with headers, as stored on disk.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("KeyFile {{ headers: {:?}, .. }}", headers.keys())]
 pub struct KeyFile {
     /// The type in the `BEGIN` line of the PEM block, which shows whether `der` is encrypted.
     tag: String,
@@ -228,13 +228,6 @@ fn encode(
     // The block holds a copy of the private key.
     block.into_contents().zeroize();
     text
-}
-
-impl fmt::Debug for KeyFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let headers: Vec<_> = self.headers.keys().collect();
-        f.debug_struct("KeyFile").field("headers", &headers).finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

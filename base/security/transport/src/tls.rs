@@ -54,7 +54,8 @@ struct IdentitySettings {
 }
 
 /// A handle for the node's TLS settings. A replacement is visible to all clones immediately.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Tls {{ identity: {:?} }}", self.identity().map(|identity| identity.peer()))]
 pub struct Tls {
     current: Arc<ArcSwapOption<IdentitySettings>>,
     /// Number of identities set so far.
@@ -127,12 +128,5 @@ impl Tls {
     fn client(&self) -> Option<(Arc<ClientConfig>, Identity)> {
         let current = self.current.load();
         current.as_ref().map(|current| (Arc::clone(&current.client), current.identity.clone()))
-    }
-}
-
-impl std::fmt::Debug for Tls {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let peer = self.identity().map(|identity| identity.peer());
-        f.debug_struct("Tls").field("identity", &peer).finish()
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::Stream;
+use futures::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::{EventQuery, Timestamp};
@@ -132,22 +133,15 @@ impl FilteredFollower {
             } else if self.is_past_end {
                 return None;
             } else {
+                let end = OptionFuture::from(self.end.map(tokio::time::sleep_until));
                 tokio::select! {
                     biased;
                     () = self.follower.wait_until_due() => {}
                     // Events may still wait for their delayed batch, so the loop reads them first.
-                    () = sleep_until_end(self.end) => self.is_past_end = true,
+                    Some(()) = end => self.is_past_end = true,
                 }
             }
         }
-    }
-}
-
-/// Sleeps forever if there is no end.
-async fn sleep_until_end(end: Option<Instant>) {
-    match end {
-        Some(end) => tokio::time::sleep_until(end).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::null_as_default;
+
 /// Maximum size of a profile in bytes. Docker's default profile has 12 KB.
 const PROFILE_BYTES_MAX: usize = 128 << 10;
 
@@ -159,15 +161,6 @@ pub enum SeccompOperator {
     /// Equal after masking.
     #[serde(rename = "SCMP_CMP_MASKED_EQ")]
     MaskedEqual,
-}
-
-/// Reads `null` as the default, because profiles that Go has written contain it for empty values.
-fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Default + Deserialize<'de>,
-{
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 fn argument_index<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {

@@ -77,26 +77,28 @@ pub fn conflict<'a>(
     })
 }
 
-/// Returns the first conflict of a network. `macvlan` and `ipvlan` networks have none, because they
-/// use a machine's subnet on purpose; nor has one that is only a template (`config_only`).
-pub fn network_conflict<'a>(
-    network: &Network,
-    nodes: impl IntoIterator<Item = &'a Node>,
-) -> Option<AddressConflict> {
-    let needs_own_addresses = match network.spec.driver {
+/// The subnets that a network uses exclusively. `macvlan` and `ipvlan` networks have none, because
+/// they use a machine's subnet on purpose; nor has one that is only a template (`config_only`).
+#[must_use]
+pub fn exclusive_subnets(network: &Network) -> Vec<IpNet> {
+    let is_exclusive = match network.spec.driver {
         NetworkDriver::Overlay | NetworkDriver::Bridge => !network.spec.config_only,
         NetworkDriver::Macvlan
         | NetworkDriver::Ipvlan
         | NetworkDriver::Host
         | NetworkDriver::None => false,
     };
-    if !needs_own_addresses {
-        return None;
-    }
     let requested = network.spec.pools.iter().map(|pool| pool.subnet);
     let allocated = network.subnets.iter().map(|allocation| allocation.subnet);
-    let subnets: Vec<IpNet> = requested.chain(allocated).collect();
-    conflict(&subnets, nodes)
+    if is_exclusive { requested.chain(allocated).collect() } else { vec![] }
+}
+
+/// Returns the first conflict of the [`exclusive_subnets`] of a network.
+pub fn network_conflict<'a>(
+    network: &Network,
+    nodes: impl IntoIterator<Item = &'a Node>,
+) -> Option<AddressConflict> {
+    conflict(&exclusive_subnets(network), nodes)
 }
 
 #[cfg(test)]

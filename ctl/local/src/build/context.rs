@@ -5,6 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use compose::is_url;
 use ctl_client::error::Error;
 use dockerfile::{EntryKind, Ignore, ReadPath, Usage};
 use proto::builds::ContextFile;
@@ -103,10 +104,6 @@ impl Archive {
             Self::Stdin(start) => Box::new(start.as_slice().chain(std::io::stdin())),
         })
     }
-}
-
-pub(super) fn is_url(text: &str) -> bool {
-    text.contains("://") || text.starts_with("git@")
 }
 
 impl BuildFiles {

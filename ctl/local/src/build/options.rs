@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use compose::is_url;
 use ctl_client::error::Error;
 use proto::builds::Start;
 use types::SecretBytes;
 use zeroize::Zeroizing;
-
-use super::context::is_url;
 
 const IMAGE_PREFIX: &str = "docker-image://";
 

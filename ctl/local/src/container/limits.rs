@@ -7,6 +7,7 @@ use ctl_client::flags::edit::set;
 use ctl_client::flags::parse::amount::{bytes, nano_cpus};
 use ctl_client::flags::parse::count;
 use proto::local::UpdateRequest;
+use syntax::count_or_unlimited as to_limit;
 use types::local::{CPU_PERIOD_DEFAULT, CPU_PERIODS};
 use types::resources::ResourceRequirements;
 
@@ -67,14 +68,6 @@ fn only_zero(text: &str) -> Result<u64, String> {
              and --cap-add SYS_NICE"
                 .to_owned(),
         ),
-    }
-}
-
-/// Parses a number. Docker's -1 for no limit becomes 0, which means the same to the daemon.
-fn to_limit(text: &str) -> Result<u64, String> {
-    match text {
-        "-1" => Ok(0),
-        text => count(text),
     }
 }
 

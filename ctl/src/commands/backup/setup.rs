@@ -1,11 +1,10 @@
 //! `swarmctl backup setup`: selects the destination of scheduled backups.
 
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::context::write_new;
 use ctl_client::connection::level::RAISED_NOTE;
 use ctl_client::error::Error;
 use ctl_client::flags::secret_input::{self, KeyUse};
@@ -70,8 +69,8 @@ impl Setup {
         repository.check().map_err(Error::Usage)?;
         // The key must be on the disk before anything is encrypted with it.
         if is_new {
-            write_key(key_file, &key)
-                .map_err(|source| Error::File { path: key_file.clone(), source })?;
+            let line = Zeroizing::new([&key[..], b"\n"].concat());
+            write_new(key_file, &line).map_err(Error::at(key_file))?;
             output::note(format!("created the key {}", key_file.display()));
         }
         output::note("saving the swarm and restoring it again, to test the repository");
@@ -111,11 +110,4 @@ async fn level(connection: &Connection) -> Result<u32, Error> {
 fn random_key() -> Zeroizing<Vec<u8>> {
     let [first, second] = [OsRandom.bytes(), OsRandom.bytes()].map(u128::from_le_bytes);
     Zeroizing::new(format!("{first:032x}{second:032x}").into_bytes())
-}
-
-fn write_key(path: &Path, key: &[u8]) -> std::io::Result<()> {
-    let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(key)?;
-    file.write_all(b"\n")?;
-    file.sync_all()
 }

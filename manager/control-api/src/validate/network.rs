@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use types::address_conflict::overlap;
 use types::docker_names::{MTU_OPTION, VXLAN_IDS_OPTION};
 use types::network::{
     AddressPool, NetworkDriver, PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION, VNI_MAX,
@@ -226,7 +227,7 @@ fn check_pools(spec: &NetworkSpec) -> Checked {
         check_subnet(&format!("{field}.Subnet"), pool.subnet)?;
         check_pool(&field, pool)?;
         let mut earlier_subnets = spec.pools[..index].iter().map(|other| other.subnet);
-        if let Some(other) = earlier_subnets.find(|other| overlaps(*other, pool.subnet)) {
+        if let Some(other) = earlier_subnets.find(|other| overlap(other, &pool.subnet)) {
             let problem = format!("ipam configuration: {} overlaps with {other}", pool.subnet);
             return Err(Invalid::new(format!("{field}.Subnet"), problem));
         }
@@ -248,10 +249,6 @@ fn check_pools(spec: &NetworkSpec) -> Checked {
     Ok(())
 }
 
-pub(super) fn overlaps(first: IpNet, second: IpNet) -> bool {
-    first.contains(&second.network()) || second.contains(&first.network())
-}
-
 /// Validates the subnet of a network or an address pool.
 pub(super) fn check_subnet(field: &str, subnet: IpNet) -> Checked {
     let invalid =
@@ -268,7 +265,7 @@ pub(super) fn check_subnet(field: &str, subnet: IpNet) -> Checked {
     }
     for (text, purpose) in RESERVED_RANGES {
         let range: IpNet = text.parse().expect("the ranges in the table are valid");
-        if overlaps(range, subnet) {
+        if overlap(&range, &subnet) {
             return invalid(format!(
                 "{subnet} overlaps with {range}, which is reserved for {purpose}: use a private \
                  subnet, such as 10.1.0.0/24 or fd00:1::/64"

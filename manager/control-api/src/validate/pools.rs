@@ -2,6 +2,7 @@
 //! None of them can change later.
 
 use ipnet::IpNet;
+use types::address_conflict::overlap;
 use types::cluster::ClusterNetworkSpec;
 use types::network::{DATA_PATH_PORT_DEFAULT, GOSSIP_PORT};
 
@@ -63,7 +64,7 @@ pub fn cluster_network(spec: &ClusterNetworkSpec) -> Checked {
             return Err(Invalid::new("SubnetSize", problem));
         }
         let mut earlier_pools = spec.pools[..index].iter().map(|other| other.base);
-        if let Some(other) = earlier_pools.find(|other| network::overlaps(*other, base)) {
+        if let Some(other) = earlier_pools.find(|other| overlap(other, &base)) {
             return Err(Invalid::new(POOLS_FIELD, format!("{base} overlaps with {other}")));
         }
     }

@@ -25,8 +25,6 @@ pub struct Copy {
     pub excluded: Vec<String>,
     /// Whether the directories of the source are created below the destination.
     pub keeps_parents: bool,
-    /// Whether `--link` is set. It is accepted for BuildKit's sake, and has no effect.
-    pub is_linked: bool,
     /// The value of `--unpack`. Without it, `ADD` unpacks local archives, but no downloads.
     pub unpacks: Option<bool>,
     /// Expected digest of a download; empty if it is not verified.
@@ -73,6 +71,7 @@ impl Copy {
         if is_copy && sources.iter().any(|source| is_url(source)) {
             return Err("source can't be a URL for COPY".into());
         }
+        // `--link` is accepted for BuildKit's sake, and has no effect.
         Ok(Self {
             from,
             sources,
@@ -82,7 +81,6 @@ impl Copy {
             mode: flags.value("chmod"),
             excluded: flags.values("exclude"),
             keeps_parents: flags.is_set("parents"),
-            is_linked: flags.is_set("link"),
             unpacks: flags.has("unpack").then(|| flags.is_set("unpack")),
             checksum: flags.value("checksum"),
             keeps_git_directory: flags.is_set("keep-git-dir"),

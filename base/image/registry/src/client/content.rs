@@ -82,23 +82,6 @@ impl Client {
         self.content(&access, &object, descriptor.digest, limit).await
     }
 
-    /// Whether the registry has a blob. Mirrors are not consulted.
-    pub async fn has_blob(
-        &self,
-        image: &Reference,
-        digest: Digest,
-        credentials: Option<&Credentials>,
-    ) -> Result<bool, Error> {
-        let access = Access::pull(image, credentials);
-        let mut servers = self.select_servers(&access, Purpose::RegistryOnly)?;
-        loop {
-            match self.has_blob_at(servers.host(), &access, digest).await {
-                Ok(has_blob) => return Ok(has_blob),
-                Err(error) => servers.retry_or_fail(error).await?,
-            }
-        }
-    }
-
     pub(super) async fn has_blob_at(
         &self,
         host: &Host,

@@ -1,7 +1,5 @@
 //! Downloads of large blobs that continue after interruptions.
 
-use std::fmt;
-
 use bytes::Bytes;
 use http::header::{CONTENT_RANGE, HeaderValue, RANGE};
 use http::{Method, StatusCode};
@@ -18,6 +16,8 @@ use crate::Error;
 
 /// A download of a blob. After an interruption, it continues at a mirror or the registry. It never
 /// delivers more bytes than the descriptor has. The caller verifies the digest.
+#[derive(derive_more::Debug)]
+#[debug("Download {{ digest: {digest:?}, size: {size}, offset: {offset}, .. }}")]
 pub struct Download {
     client: Client,
     access: Access,
@@ -124,16 +124,6 @@ impl Download {
         self.offset += bytes.len() as u64;
         servers.on_progress();
         Ok(Some(bytes))
-    }
-}
-
-impl fmt::Debug for Download {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Download")
-            .field("digest", &self.digest)
-            .field("size", &self.size)
-            .field("offset", &self.offset)
-            .finish_non_exhaustive()
     }
 }
 

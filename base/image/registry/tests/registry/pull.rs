@@ -1,10 +1,9 @@
-//! Tests of manifests, configurations, tags and the existence of blobs.
+//! Tests of manifests, configurations and tags.
 //!
 //! `add_fault` makes the registry misbehave: `test_registry::Fault` explains each word, such as
 //! `flip` (corrupts a byte) or `on=ENDPOINT`. A `Fixture` is a registry with one image, and a
 //! client; an *impatient* one has time limits of 0.3 s. The argument `None` means no credentials.
 
-use http::Method;
 use oci::Digest;
 use oci::manifest::{Document, OCI_MANIFEST};
 use registry::{Client, Error, Timeouts};
@@ -196,15 +195,4 @@ async fn all_pages_of_tags_are_listed_unless_the_repository_is_missing() {
     let missing = reference(&fixture.registry, "missing");
     let error = fixture.client.tags(&missing, None).await.unwrap_err();
     assert!(error.is_not_found());
-}
-
-#[tokio::test]
-async fn blobs_are_found() {
-    let fixture = Fixture::new().await;
-    let client = &fixture.client;
-    let image = &fixture.image;
-    assert!(client.has_blob(image, fixture.layer.digest, None).await.unwrap());
-    assert!(!client.has_blob(image, Digest::of(b"other"), None).await.unwrap());
-    let requests = fixture.requests(Endpoint::Blob);
-    assert!(requests.iter().all(|request| request.method == Method::HEAD));
 }

@@ -12,7 +12,9 @@ pub const LEN_MAX: u64 = 256 * 1024;
 
 const VERSION: u32 = 1;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+// Omits the private key.
+#[debug("Document {{ name: {name:?}, address: {:?}, .. }}", self.address())]
 #[serde(rename_all = "PascalCase")]
 pub struct Document {
     #[serde(default)]
@@ -99,16 +101,6 @@ impl Endpoint {
         let credential =
             identity::ClientCredential::new(key, certificate, roots).map_err(invalid)?;
         Ok(Some(credential))
-    }
-}
-
-impl std::fmt::Debug for Document {
-    /// Omits the private key.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Document")
-            .field("name", &self.name)
-            .field("address", &self.address())
-            .finish_non_exhaustive()
     }
 }
 

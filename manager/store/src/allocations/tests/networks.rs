@@ -1,6 +1,8 @@
 //! Conflicts between networks, and the `network_index` of nodes. The first argument of each helper
 //! is an ID. `service` then takes the IDs of its networks, and `allocate` that of one network.
 
+use types::network::NetworkDriver;
+
 use super::*;
 
 #[test]

@@ -112,6 +112,9 @@ fn nodes_use_another_address_if_the_advertised_one_is_blocked() {
 
 #[test]
 fn nodes_keep_the_address_of_a_manager_until_another_one_has_worked() {
+    if !harness::has_package("nft", "nftables") {
+        return;
+    }
     let Some(lab) = harness::swarm(1, 2) else { return };
     let manager = lab.node(0);
     let old = manager.address();
@@ -142,6 +145,8 @@ fn nodes_keep_the_address_of_a_manager_until_another_one_has_worked() {
         Ok(manager.try_run("node ls --format {{.ManagerStatus}}")?.trim() == "Leader")
     });
     manager.net().ip(&format!("addr add {NEW_ADDRESS}/24 dev eth0")).unwrap();
+    // The worker tries both addresses, and would rightly keep the old one if that answered first.
+    drop_incoming(manager, &format!("ip daddr {old} tcp dport {MANAGER_PORT}"));
     restart_all();
     wait_until("the worker to forget the old address", || {
         Ok(!settings(lab.node(2)).contains(&format!("{old}:{MANAGER_PORT}")))

@@ -40,7 +40,7 @@ const ALLOWED_INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-compose", &["swarm-types", "swarm-syntax", "swarm-yaml"]),
     ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
     ("swarm-selection", &["swarm-types", "swarm-syntax", "swarm-dockerfile"]),
-    ("swarm-identity", &["swarm-types", "swarm-files"]),
+    ("swarm-identity", &["swarm-types", "swarm-files", "swarm-tls-client"]),
     ("swarm-transport", &["swarm-types", "swarm-identity", "swarm-background", "swarm-http-once"]),
     ("swarm-raft", &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"]),
     // Several planners need the sealed settings of backups, so the store opens them.

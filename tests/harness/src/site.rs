@@ -37,9 +37,10 @@ impl Site {
     pub fn https(host: &str, root: &Path) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(root)?)?;
-        #[expect(deprecated, reason = "a test takes the only provider that is compiled in")]
-        let mut config =
-            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let mut config = ClientConfig::builder_with_provider(tls_client::crypto_provider())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         // A resumed session would not show the certificate that the node presents now.
         config.resumption = Resumption::disabled();
         Ok(Self { tls: Some(Arc::new(config)), ..Self::http(host) })

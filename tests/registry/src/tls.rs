@@ -36,10 +36,15 @@ impl Identity {
         let mut params =
             CertificateParams::new([name.to_owned()]).expect("a test uses valid names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("the system has random numbers");
+        let key = new_key();
         let certificate = params.self_signed(&key).expect("the parameters are valid");
         Self { certificate: certificate.pem(), key: key.serialize_pem() }
     }
+}
+
+/// A key of the kind that most sites have.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("the system has random numbers")
 }
 
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -54,7 +59,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, "test CA");
-        let key = KeyPair::generate().expect("the system has random numbers");
+        let key = new_key();
         Self(CertifiedIssuer::self_signed(params, key).expect("the parameters are valid"))
     }
 
@@ -69,7 +74,7 @@ impl Authority {
     pub fn issue(&self, names: &[&str]) -> Identity {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let params = CertificateParams::new(names).expect("a test uses valid names");
-        let key = KeyPair::generate().expect("the system has random numbers");
+        let key = new_key();
         let certificate = params.signed_by(&key, &self.0).expect("the parameters are valid");
         Identity { certificate: certificate.pem(), key: key.serialize_pem() }
     }

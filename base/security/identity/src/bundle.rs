@@ -1,10 +1,9 @@
-//! Bundle of trusted root CA certificates, and the crypto provider that verifies with them. A
-//! bundle keeps its exact bytes, because join tokens contain their digest.
+//! Bundle of trusted root CA certificates. A bundle keeps its exact bytes, because join tokens
+//! contain their digest.
 
 use std::sync::Arc;
 
 use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
 
@@ -98,13 +97,6 @@ impl RootBundle {
         }
         Ok(Arc::new(store))
     }
-}
-
-/// The only crypto provider in use. The process-wide default is not changed.
-#[must_use]
-#[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
-pub fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {

@@ -26,7 +26,7 @@ mod token;
 mod unlock_key;
 mod verify_issued;
 
-pub use bundle::{RootBundle, crypto_provider};
+pub use bundle::RootBundle;
 pub use certificate::key_digest;
 pub use credential::ClientCredential;
 pub use error::Error;
@@ -44,6 +44,7 @@ pub use subject::{
     CA_NAME, ClientIdentity, ClientSubject, NodeIdentity, PeerCertificate, Subject,
     organizational_unit,
 };
+pub use tls_client::crypto_provider;
 pub use token::{JoinToken, TokenError};
 pub use unlock_key::{UnlockKey, UnlockKeyError};
 pub use verify_issued::{chain_key_digest, check_issued, csr_key_digest};

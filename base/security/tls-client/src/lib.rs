@@ -1,5 +1,5 @@
 //! TLS clients of servers outside of the cluster, such as container registries and log servers:
-//! trusted certificates and certificates of the client.
+//! trusted certificates and certificates of the client. Also has the crypto provider for all TLS.
 
 mod pem;
 mod trust;
@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::sign::SingleCertAndKey;
@@ -50,7 +52,7 @@ pub fn config(
     client_certificate: Option<Arc<SingleCertAndKey>>,
     skip_verify: bool,
 ) -> Result<ClientConfig, rustls::Error> {
-    let provider = provider();
+    let provider = crypto_provider();
     let verifier = Verifier {
         algorithms: provider.signature_verification_algorithms,
         trusted: if skip_verify { None } else { Some(trusted) },
@@ -66,7 +68,19 @@ pub fn config(
     })
 }
 
+/// The only crypto provider in use. The process-wide default is not changed.
+#[must_use]
 #[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    // rustls prefers P-384, which makes a handshake several times as expensive.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn clients_offer_the_cheapest_key_exchange_first() {
+        assert_eq!(super::crypto_provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
+    }
 }

@@ -112,7 +112,7 @@ pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedK
     let mut chain = certificates.certificates()?;
     let key_der =
         PrivateKeyDer::from_pem_slice(&key.content).map_err(|error| key.parse_error(&error))?;
-    let private_key = crate::provider().key_provider.load_private_key(key_der).map_err(|_| {
+    let private_key = crate::crypto_provider().key_provider.load_private_key(key_der).map_err(|_| {
         key.invalid(
             "the key is damaged, or has another type than RSA with 2048 to 4096 bits, P-256, \
              P-384 or Ed25519",

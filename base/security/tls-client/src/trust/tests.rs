@@ -72,7 +72,7 @@ impl Files {
         let file = PemFile::read(&self.path(trusted)).expect("read");
         file.add_to(&mut certificates).expect("valid certificates");
         let verifier = Verifier {
-            algorithms: crate::provider().signature_verification_algorithms,
+            algorithms: crate::crypto_provider().signature_verification_algorithms,
             trusted: Some(certificates.into()),
         };
         let server_file = PemFile::read(&self.path(server)).expect("read");

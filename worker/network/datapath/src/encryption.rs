@@ -1,6 +1,5 @@
 //! Lifecycle of the tunnel for encrypted networks.
 
-use std::cell::RefCell;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,9 +11,9 @@ use tunnel::{DesiredTunnels, Tunnel};
 /// removes its devices, so the traffic of these networks can no longer leave the node.
 #[derive(Default)]
 pub struct Encryption {
-    running: RefCell<Option<Running>>,
+    running: Option<Running>,
     /// Devices that the previous process has handed over, by name, until [`Self::set`] uses them.
-    adopted: RefCell<Vec<(String, OwnedFd)>>,
+    adopted: Vec<(String, OwnedFd)>,
 }
 
 struct Running {
@@ -23,29 +22,28 @@ struct Running {
 }
 
 impl Encryption {
-    /// Applies the configuration. The tunnel only runs while a network or a mesh needs it.
+    /// Applies the configuration. The tunnel only runs while a network or a mesh needs it. Blocks
+    /// while the kernel creates or deletes devices.
     ///
     /// # Errors
     /// If the port is in use, or if a device cannot be created. The failure of one device does not
     /// affect the other networks.
-    pub fn set(&self, desired: DesiredTunnels) -> Result<()> {
-        let mut running = self.running.borrow_mut();
+    pub fn set(&mut self, desired: DesiredTunnels) -> Result<()> {
         if !desired.is_needed() {
-            *running = None;
-            self.adopted.borrow_mut().clear();
+            *self = Self::default();
             return Ok(());
         }
         // The node may have joined a swarm with another port while its tunnel was running.
-        running.take_if(|running| running.desired.port() != desired.port());
-        let running = match &mut *running {
+        self.running.take_if(|running| running.desired.port() != desired.port());
+        let running = match &mut self.running {
             Some(running) => running,
-            None => running.insert(Running {
+            None => self.running.insert(Running {
                 tunnel: Tunnel::start(desired.port())
                     .context("failed to start tunnels for encrypted networks")?,
                 desired: DesiredTunnels::default(),
             }),
         };
-        for (name, device) in self.adopted.take() {
+        for (name, device) in self.adopted.drain(..) {
             running.tunnel.adopt(name, device);
         }
         let errors = running.tunnel.update(&desired);
@@ -59,17 +57,17 @@ impl Encryption {
     }
 
     pub fn is_running(&self) -> bool {
-        self.running.borrow().is_some()
+        self.running.is_some()
     }
 
     /// Adopts a device of the previous process.
-    pub fn adopt(&self, name: String, device: OwnedFd) {
-        self.adopted.borrow_mut().push((name, device));
+    pub fn adopt(&mut self, name: String, device: OwnedFd) {
+        self.adopted.push((name, device));
     }
 
     /// Stops the tunnel and returns its configuration and devices, so that another process can
     /// adopt them with their queued frames. WireGuard's sessions cannot move, and start again.
-    pub fn take(&self) -> Option<(DesiredTunnels, Vec<(String, OwnedFd)>)> {
+    pub fn take(&mut self) -> Option<(DesiredTunnels, Vec<(String, OwnedFd)>)> {
         let Running { tunnel, mut desired } = self.running.take()?;
         // A peer behind NAT only receives the first handshake at the port that its router has chosen.
         for peer in &mut desired.peers {
@@ -84,8 +82,7 @@ impl Encryption {
 
     /// State of the tunnel; `None` if it does not run.
     pub fn status(&self) -> Option<TunnelStatus> {
-        let running = self.running.borrow();
-        let Running { tunnel, desired } = running.as_ref()?;
+        let Running { tunnel, desired } = self.running.as_ref()?;
         let mut ready = Vec::new();
         let mut unready = Vec::new();
         for (peer, is_ready) in tunnel.peers() {

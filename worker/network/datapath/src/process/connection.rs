@@ -41,7 +41,8 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
             frame = channel.receive() => {
                 let Some(frame) = frame? else { return Ok(()) };
                 let Request { id, kind } = frame.decode()?;
-                let response = handle_request(state, connection_number, kind, frame.descriptors);
+                let response =
+                    handle_request(state, connection_number, kind, frame.descriptors).await;
                 send_response(channel, id, response).await?;
             }
             changed = peers.changed() => {
@@ -57,7 +58,7 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
     }
 }
 
-fn handle_request(
+async fn handle_request(
     state: &ProcessState,
     connection_number: u64,
     request: Option<RequestKind>,
@@ -71,6 +72,7 @@ fn handle_request(
         }
         Some(kind) => state
             .handle_request(kind, descriptors)
+            .await
             .unwrap_or_else(|error| ResponseKind::Refused(format!("{error:#}"))),
     }
 }

@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use datapath_client::message::{
@@ -12,7 +13,7 @@ use datapath_client::message::{
     Status, Tunnel,
 };
 use datapath_client::{GossipView, Liveness, NetworkRecords, PeerStates, SandboxId};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use types::NetworkId;
@@ -27,7 +28,8 @@ pub(super) type HandoverItem = (Request, Vec<OwnedFd>);
 pub(super) struct ProcessState {
     dns: Server,
     gossip: RefCell<Option<Gossip>>,
-    encryption: Encryption,
+    /// It is locked while another thread changes it.
+    encryption: Arc<Mutex<Encryption>>,
     gossip_tasks: TaskTracker,
     /// Checksum of the executable, by which a daemon recognizes a process of another release.
     release: String,
@@ -45,7 +47,7 @@ impl ProcessState {
         Self {
             dns,
             gossip: RefCell::default(),
-            encryption: Encryption::default(),
+            encryption: Arc::default(),
             gossip_tasks: TaskTracker::new(),
             release,
             peers: watch::Sender::new(PeerStates::new()),
@@ -75,7 +77,8 @@ impl ProcessState {
 
     /// Whether containers need the process.
     pub(super) fn is_needed(&self) -> bool {
-        !self.dns.sandboxes().is_empty() || self.encryption.is_running()
+        !self.dns.sandboxes().is_empty()
+            || self.encryption.try_lock().map_or(true, |encryption| encryption.is_running())
     }
 
     pub(super) fn request_exit(&self) {
@@ -113,14 +116,14 @@ impl ProcessState {
     pub(super) async fn finish(&self) {
         drop(self.gossip.take());
         // This stops the tunnel of the encrypted networks. The drop closes its devices.
-        drop(self.encryption.take());
+        drop(self.encryption.lock().await.take());
         for id in self.dns.sandboxes() {
             self.dns.remove(&id);
         }
         self.dns.finish().await;
     }
 
-    pub(super) fn handle_request(
+    pub(super) async fn handle_request(
         &self,
         kind: RequestKind,
         descriptors: Vec<OwnedFd>,
@@ -137,14 +140,19 @@ impl ProcessState {
                 let inherited_socket = descriptors.into_iter().next();
                 self.set_gossip(gossip.parse()?, inherited_socket)?;
             }
-            RequestKind::SetTunnel(tunnel) => self.encryption.set(tunnel.parse()?)?,
+            RequestKind::SetTunnel(tunnel) => {
+                // A new device waits for the kernel's lock of all networks. On this thread, that
+                // would stall DNS, and gossip would let the node seem dead.
+                let mut encryption = Arc::clone(&self.encryption).lock_owned().await;
+                tokio::task::spawn_blocking(move || encryption.set(tunnel.parse()?)).await??;
+            }
             RequestKind::AdoptDevice(name) => {
                 let device =
                     descriptors.into_iter().next().context("the device's descriptor is missing")?;
-                self.encryption.adopt(name, device);
+                self.encryption.lock().await.adopt(name, device);
             }
             RequestKind::Retain(retain) => self.retain(&retain)?,
-            RequestKind::Status(_) => return Ok(ResponseKind::Status(self.status())),
+            RequestKind::Status(_) => return Ok(ResponseKind::Status(self.status().await)),
             RequestKind::Ping(_) => {}
             RequestKind::End(_) => self.request_exit(),
             RequestKind::Hello(_) | RequestKind::HandOver(_) | RequestKind::TakenOver(_) => {
@@ -226,7 +234,8 @@ impl ProcessState {
         Ok(())
     }
 
-    fn status(&self) -> Status {
+    async fn status(&self) -> Status {
+        let tunnel = self.encryption.lock().await.status();
         let counts = self.dns.counts();
         let networks = self.dns.zone().borrow().fingerprints();
         let set_status = |(owner, fingerprint)| Set { owner, fingerprint, ..Set::default() };
@@ -243,12 +252,13 @@ impl ProcessState {
             answered: counts.answered.get(),
             forwarded: counts.forwarded.get(),
             failed: counts.failed.get(),
-            tunnel: self.encryption.status(),
+            tunnel,
         }
     }
 
     /// Stops serving, and returns the requests and descriptors that recreate this state elsewhere.
-    pub(super) fn hand_over(&self) -> Result<Vec<HandoverItem>> {
+    pub(super) async fn hand_over(&self) -> Result<Vec<HandoverItem>> {
+        let mut encryption = self.encryption.lock().await;
         let mut items = Vec::new();
         let mut add = |kind: RequestKind, descriptors: Vec<OwnedFd>| {
             // The ID is unused, because the successor does not respond to these requests.
@@ -273,7 +283,7 @@ impl ProcessState {
             let kind = RequestKind::SetSandbox(Sandbox::new(&sandbox.id, &sandbox.view));
             add(kind, sandbox.descriptors.into());
         }
-        if let Some((desired, devices)) = self.encryption.take() {
+        if let Some((desired, devices)) = encryption.take() {
             // The devices come first, so that `SetTunnel` uses them instead of creating new ones.
             for (name, device) in devices {
                 add(RequestKind::AdoptDevice(name), vec![device]);

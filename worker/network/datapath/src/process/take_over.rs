@@ -51,7 +51,7 @@ pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result
             let frame = channel.receive().await?.context("the process to replace has ended")?;
             match frame.decode::<Response>()?.kind {
                 Some(ResponseKind::Item(Request { kind: Some(kind), .. })) => {
-                    state.handle_request(kind, frame.descriptors)?;
+                    state.handle_request(kind, frame.descriptors).await?;
                 }
                 Some(ResponseKind::HandedOver(_)) => return Ok(()),
                 Some(ResponseKind::Refused(reason)) => {
@@ -83,7 +83,7 @@ async fn send(channel: &mut Channel, kind: RequestKind) -> io::Result<()> {
 /// Sends the state to the successor and stops this process once the successor has it. On errors
 /// this process continues.
 pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -> io::Result<()> {
-    let items = state.hand_over().map_err(io::Error::other)?;
+    let items = state.hand_over().await.map_err(io::Error::other)?;
     let result = timeout(TIMEOUT, send_items(&items, channel)).await;
     if matches!(result, Ok(Ok(()))) {
         state.exit_as_replaced();
@@ -92,7 +92,7 @@ pub(super) async fn hand_over(state: &Rc<ProcessState>, channel: &mut Channel) -
     for (request, descriptors) in items {
         if let Some(kind) = request.kind {
             // Resume serving. The item was in effect a moment ago, so no error is expected.
-            let _ = state.handle_request(kind, descriptors);
+            let _ = state.handle_request(kind, descriptors).await;
         }
     }
     result?

@@ -101,10 +101,10 @@ pub(crate) fn bridge_of(network: &Network) -> LinkName {
 /// The desired state without the bridges that `kept` has, and without their ports.
 pub(crate) fn desired(context: NodeContext<'_>, kept: &KernelState) -> KernelState {
     let mut state = KernelState::default();
-    for network in context.overlays() {
-        if !kept.links.contains_key(&bridge_of(network)) {
-            add_overlay(context, network, &mut state);
-        }
+    let is_outdated = |network: &&Network| !kept.links.contains_key(&bridge_of(network));
+    let outdated = context.overlays().into_iter().filter(is_outdated);
+    for (network, remotes) in remote_endpoints(context, outdated) {
+        add_overlay(context, network, remotes, &mut state);
     }
     add_host_sides(context, kept, &mut state);
     state.policy = port_policy(&state);
@@ -144,7 +144,12 @@ fn gateway_address(bridge: &LinkName, gateway: IpAddr, subnet: IpNet) -> Option<
 }
 
 /// Adds the bridge of an overlay network, its tunnels and its remote endpoints.
-fn add_overlay(context: NodeContext<'_>, network: &Network, state: &mut KernelState) {
+fn add_overlay(
+    context: NodeContext<'_>,
+    network: &Network,
+    mut remotes: Vec<RemoteEndpoint>,
+    state: &mut KernelState,
+) {
     let bridge = bridge_of(network);
     let mtu = context.mtu(Some(network.id), requested_mtu(network));
     state.links.insert(bridge.clone(), bridge_link(context, mtu));
@@ -157,7 +162,6 @@ fn add_overlay(context: NodeContext<'_>, network: &Network, state: &mut KernelSt
     }
     // There are no tunnels before the managers have sent their settings.
     let Some(settings) = &context.inputs.endpoints.settings else { return };
-    let mut remotes = remote_endpoints(context, network);
     let has_tap = network.spec.encrypted && context.encryption.wireguard == Wireguard::UserSpace;
     if has_tap {
         // Such a network never has a VXLAN device, not even before its TAP device exists.

@@ -14,7 +14,7 @@ use crate::desired::NodeContext;
 use crate::host_policy::data_path_port;
 use crate::inputs::NetworkInputs;
 use crate::mtu::path;
-use crate::remote_endpoints::remote_endpoints;
+use crate::remote_endpoints::{RemoteEndpoint, remote_endpoints};
 use crate::sandbox::requested_mtu;
 use crate::state::{LinkName, WIREGUARD_DEVICE};
 use crate::wireguard::Wireguard;
@@ -51,9 +51,9 @@ pub(crate) fn encrypted_networks(context: NodeContext<'_>) -> EncryptedNetworks 
 pub(crate) fn desired_tunnels(context: NodeContext<'_>) -> DesiredTunnels {
     let mut networks = Vec::new();
     let mut peer_indices = BTreeSet::new();
-    for network in context.overlays().into_iter().filter(|network| network.spec.encrypted) {
+    for (network, remotes) in with_remote_endpoints(context) {
         let mtu = context.mtu(Some(network.id), requested_mtu(network));
-        let neighbors = neighbor_entries(context, network);
+        let neighbors = neighbor_entries(context, network, remotes);
         peer_indices.extend(neighbors.iter().filter_map(|neighbor| neighbor.peer));
         // Each subnet gets all neighbors, because an endpoint also sends to the other subnets.
         let vnis: BTreeSet<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
@@ -85,22 +85,30 @@ pub(crate) fn desired_tunnels(context: NodeContext<'_>) -> DesiredTunnels {
 /// Returns the tunnel address and MAC address of each endpoint on another node, by VNI.
 pub(crate) fn tunnel_senders(context: NodeContext<'_>) -> BTreeMap<u32, BTreeSet<TunnelSender>> {
     let mut senders = BTreeMap::new();
-    for network in context.overlays().into_iter().filter(|network| network.spec.encrypted) {
-        let network_senders: BTreeSet<_> = remote_endpoints(context, network)
-            .iter()
-            .map(|remote| (tunnel_address(remote.node_index), remote.mac))
-            .collect();
+    for (network, remotes) in with_remote_endpoints(context) {
+        let network_senders: BTreeSet<_> =
+            remotes.iter().map(|remote| (tunnel_address(remote.node_index), remote.mac)).collect();
         // An endpoint sends to all subnets of its network, not only to its own.
         senders.extend(network.subnets.iter().map(|subnet| (subnet.vni, network_senders.clone())));
     }
     senders
 }
 
+/// The encrypted networks of this node, with their endpoints on other nodes.
+fn with_remote_endpoints(context: NodeContext<'_>) -> Vec<(&Network, Vec<RemoteEndpoint>)> {
+    let overlays = context.overlays().into_iter();
+    remote_endpoints(context, overlays.filter(|network| network.spec.encrypted))
+}
+
 /// Returns one entry for each MAC address of a network; `peer` is `None` on this node. If several
-/// endpoints have the address, a local one wins, and otherwise the last of [`remote_endpoints`].
-fn neighbor_entries(context: NodeContext<'_>, network: &Network) -> Vec<NeighborEntry> {
+/// endpoints have the address, a local one wins, and otherwise the last of `remotes`.
+fn neighbor_entries(
+    context: NodeContext<'_>,
+    network: &Network,
+    remotes: Vec<RemoteEndpoint>,
+) -> Vec<NeighborEntry> {
     let mut neighbors = BTreeMap::new();
-    for remote in remote_endpoints(context, network) {
+    for remote in remotes {
         let mac = remote.mac;
         let peer = Some(remote.node_index);
         neighbors.insert(mac, NeighborEntry { mac, addresses: remote.addresses, peer });

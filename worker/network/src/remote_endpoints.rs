@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use types::NodeId;
 use types::network::{Mac, Network, NetworkAttachment, endpoint_mac, node_mac};
+use types::{NetworkId, NodeId};
 
 use crate::desired::NodeContext;
 use crate::mtu::path;
@@ -38,9 +38,17 @@ impl PathToNode {
     }
 }
 
-/// Returns the endpoints of a network on other nodes. Tasks that accept new connections come last,
-/// because callers let the last entry win if a stopping task has the same address.
-pub(crate) fn remote_endpoints(context: NodeContext<'_>, network: &Network) -> Vec<RemoteEndpoint> {
+/// Returns each network with its endpoints on other nodes. Tasks that accept new connections come
+/// last, because callers let the last entry win if a stopping task has the same address.
+pub(crate) fn remote_endpoints<'a>(
+    context: NodeContext<'_>,
+    networks: impl IntoIterator<Item = &'a Network>,
+) -> Vec<(&'a Network, Vec<RemoteEndpoint>)> {
+    let mut found: BTreeMap<NetworkId, _> =
+        networks.into_iter().map(|network| (network.id, (network, Vec::new()))).collect();
+    if found.is_empty() {
+        return Vec::new();
+    }
     let inputs = context.inputs;
     let mut paths: BTreeMap<NodeId, PathToNode> = BTreeMap::new();
     for (node, peer) in inputs.endpoints.peers.iter().filter(|(node, _)| **node != inputs.node) {
@@ -54,23 +62,24 @@ pub(crate) fn remote_endpoints(context: NodeContext<'_>, network: &Network) -> V
             paths.insert(*node, PathToNode { local, remote, index: peer.index });
         }
     }
-    let mut endpoints = Vec::new();
-    if network.spec.ingress
-        && let Some(subnet) = network.subnets.first()
-    {
+    for (network, endpoints) in found.values_mut().filter(|(network, _)| network.spec.ingress) {
+        let Some(subnet) = network.subnets.first() else { continue };
         // In the routing mesh, replies return to the node that has forwarded the request.
         let of_node = |path: &PathToNode| path.endpoint(subnet.vni, node_mac(path.index), vec![]);
         endpoints.extend(paths.values().map(of_node));
     }
-    let mut serving = Vec::new();
-    for task in inputs.endpoints.tasks.values() {
-        let on_network = task.attachments.iter().filter(|attached| attached.network == network.id);
-        let found = on_network
-            .filter_map(|attached| endpoint_of(attached, network, paths.get(&task.node)?));
-        if task.serving { serving.extend(found) } else { endpoints.extend(found) }
+    let (serving, others): (Vec<_>, Vec<_>) =
+        inputs.endpoints.tasks.values().partition(|task| task.serving);
+    for task in others.into_iter().chain(serving) {
+        for attached in &task.attachments {
+            if let Some((network, endpoints)) = found.get_mut(&attached.network)
+                && let Some(path) = paths.get(&task.node)
+            {
+                endpoints.extend(endpoint_of(attached, network, path));
+            }
+        }
     }
-    endpoints.append(&mut serving);
-    endpoints
+    found.into_values().collect()
 }
 
 /// `None` if the attachment has no address in a subnet of the network.

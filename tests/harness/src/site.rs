@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
 use crate::http::{self, Response};
 use crate::{Lab, eventually};
@@ -117,6 +117,11 @@ impl Site {
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
+        let kind = stream.conn.handshake_kind();
+        ensure!(
+            kind != Some(HandshakeKind::FullWithHelloRetryRequest),
+            "the server asks for another key"
+        );
         Ok(stream)
     }
 

@@ -44,7 +44,7 @@ pub use subject::{
     CA_NAME, ClientIdentity, ClientSubject, NodeIdentity, PeerCertificate, Subject,
     organizational_unit,
 };
-pub use tls_client::crypto_provider;
+pub use tls_client::{crypto_provider, server_crypto_provider};
 pub use token::{JoinToken, TokenError};
 pub use unlock_key::{UnlockKey, UnlockKeyError};
 pub use verify_issued::{chain_key_digest, check_issued, csr_key_digest};

@@ -1,5 +1,5 @@
 //! TLS clients of servers outside of the cluster, such as container registries and log servers:
-//! trusted certificates and certificates of the client. Also has the crypto provider for all TLS.
+//! trusted certificates and certificates of the client. Also has the crypto providers for all TLS.
 
 mod pem;
 mod trust;
@@ -68,7 +68,7 @@ pub fn config(
     })
 }
 
-/// The only crypto provider in use. The process-wide default is not changed.
+/// The crypto provider of clients and of verifiers. The process-wide default is not changed.
 #[must_use]
 #[expect(deprecated, reason = "the post-quantum provider needs a second crypto library")]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
@@ -77,10 +77,10 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::ring::default_provider() })
 }
 
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn clients_offer_the_cheapest_key_exchange_first() {
-        assert_eq!(super::crypto_provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
-    }
+/// The crypto provider of servers. It lacks P-384, which rustls would select whenever a client knows
+/// it, even at the cost of another round trip.
+#[must_use]
+pub fn server_crypto_provider() -> Arc<CryptoProvider> {
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..Arc::unwrap_or_clone(crypto_provider()) })
 }

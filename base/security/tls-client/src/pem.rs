@@ -112,12 +112,13 @@ pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedK
     let mut chain = certificates.certificates()?;
     let key_der =
         PrivateKeyDer::from_pem_slice(&key.content).map_err(|error| key.parse_error(&error))?;
-    let private_key = crate::crypto_provider().key_provider.load_private_key(key_der).map_err(|_| {
-        key.invalid(
-            "the key is damaged, or has another type than RSA with 2048 to 4096 bits, P-256, \
+    let private_key =
+        crate::crypto_provider().key_provider.load_private_key(key_der).map_err(|_| {
+            key.invalid(
+                "the key is damaged, or has another type than RSA with 2048 to 4096 bits, P-256, \
              P-384 or Ed25519",
-        )
-    })?;
+            )
+        })?;
     // The leaf is the certificate with this key, or the first one if the public key is unavailable.
     let public_key = private_key.public_key();
     // rustls only compares keys in X.509 version 3, but `openssl x509 -req` defaults to version 1.

@@ -105,7 +105,7 @@ fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, String> {
 }
 
 pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(tls_client::crypto_provider())
+    let mut config = ServerConfig::builder_with_provider(tls_client::server_crypto_provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(Resolver { state }));

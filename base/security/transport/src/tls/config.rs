@@ -48,7 +48,7 @@ fn server_builder(
     verifier: ClientCertVerifierBuilder,
 ) -> Result<ConfigBuilder<ServerConfig, WantsServerCert>, Error> {
     let built = verifier.build().map_err(|error| Error::General(error.to_string()))?;
-    Ok(ServerConfig::builder_with_provider(crypto_provider())
+    Ok(ServerConfig::builder_with_provider(identity::server_crypto_provider())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(built))
 }

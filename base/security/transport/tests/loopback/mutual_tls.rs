@@ -142,7 +142,13 @@ async fn lenient_channel(cluster: &Cluster, server: &TestServer) -> tonic::trans
         async move {
             let stream = TcpStream::connect(addr).await?;
             let name = ServerName::try_from(MANAGER_NAME).unwrap();
-            connector.connect(name, stream).await.map(hyper_util::rt::TokioIo::new)
+            let stream = connector.connect(name, stream).await?;
+            // The server takes the client's first key, and does not ask for a more expensive one.
+            let (_, session) = stream.get_ref();
+            assert_eq!(session.handshake_kind(), Some(rustls::HandshakeKind::Full));
+            let group = session.negotiated_key_exchange_group().unwrap();
+            assert_eq!(group.name(), rustls::NamedGroup::X25519);
+            std::io::Result::Ok(hyper_util::rt::TokioIo::new(stream))
         }
     });
     tonic::transport::Endpoint::from_static("http://server")

@@ -23,6 +23,8 @@ use crate::restic::{self, Listing};
 const SLEEP_MAX: Duration = Duration::from_mins(1);
 /// The time in which the managers must confirm a result, or else nothing is removed.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that another node may need to create a repository. It usually takes two seconds.
+const CREATION_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The next attempt after a failure.
 #[derive(Clone, Copy)]
@@ -206,6 +208,11 @@ impl<'a> Slot<'a> {
             Err(restic::Error::Missing(_))
                 if self.order.may_create && self.result.snapshot.is_empty() =>
             {
+                // This slot stands in for the first one, whose node may still be creating the
+                // repository for a task that was just replaced. A second creation would destroy it.
+                if self.order.record.subject.slot > 1 && self.retry.is_none() {
+                    return self.retry_after(CREATION_TIME_MAX);
+                }
                 None
             }
             Err(restic::Error::Missing(location)) if !self.result.snapshot.is_empty() => {
@@ -259,10 +266,14 @@ impl<'a> Slot<'a> {
         self.result.error = chain(error);
         let public_error = types::program_output::without(&self.result.error);
         tracing::warn!(task = self.order.record.name, error = public_error, "backup failed");
-        let settings = self.order.settings;
-        let delay = self.retry.map_or(RETRY_PAUSE, |retry| retry.delay * 2).min(settings.every);
-        self.retry = Some(Retry { delay, at: Instant::now() + delay, settings });
+        let delay = self.retry.map_or(RETRY_PAUSE, |retry| retry.delay * 2);
+        self.retry_after(delay.min(self.order.settings.every));
         self.publish();
+    }
+
+    fn retry_after(&mut self, delay: Duration) {
+        let settings = self.order.settings;
+        self.retry = Some(Retry { delay, at: Instant::now() + delay, settings });
     }
 
     async fn care(&mut self, occasion: Occasion) {

@@ -88,7 +88,16 @@ fn unsaved(list: &BackupList, services: &[ServiceView]) -> Vec<NamedFinding> {
         let is_plural = unsaved.len() > 1 || list.unsaved_services.contains(name);
         let verb = if is_plural { "have" } else { "has" };
         let problem = format!("{} {verb} no backup", unsaved.join(" and "));
-        (Subject::Service(name.clone()), Finding::warning(Check::Backup, problem, &remedy))
+        // The default schedule never applies to a service that has the label.
+        let is_declined = specs.iter().any(|spec| {
+            spec.name == *name && spec.labels.contains_key(BACKUP) && spec.backup().is_none()
+        });
+        let first = if is_declined {
+            format!("delete its empty label {BACKUP}, and ")
+        } else {
+            String::new()
+        };
+        (Subject::Service(name.clone()), Finding::warning(Check::Backup, problem, first + &remedy))
     };
     data.into_iter().map(to_finding).collect()
 }
@@ -307,7 +316,7 @@ mod tests {
         let bind = Mount { kind: MountKind::Bind, source: "/srv".into(), ..Mount::default() };
         std::sync::Arc::make_mut(&mut members[0].service.spec.task).container.mounts = vec![bind];
         for (label, expected) in [
-            ("", Some("backup setup")),
+            ("", Some("delete its empty label swarm.backup, and run `swarmctl backup setup`")),
             ("every=1h", Some("backup setup")),
             ("every=1h,paths=on", None),
             ("every=1h,exclude=/srv", None),

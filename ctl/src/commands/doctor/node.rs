@@ -24,7 +24,8 @@ pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
         findings.push(Finding::warning(
             Check::Version,
             format!("the daemon has version {}, swarmctl {version}", status.version),
-            "restart the daemon with `systemctl restart swarmd`; containers keep running",
+            "run `swarmctl upgrade`, or after an installation by hand `systemctl restart swarmd`; \
+             containers keep running",
         ));
     }
     findings

@@ -183,7 +183,8 @@ fn other_options(row: &Row<'_>) -> Option<Hazard> {
         past.volume.is_some_and(|volume| expected.differs_from(volume))
             && admits(row.service, past.node)
     })?;
-    let (node, name) = (past.node.hostname(), past.source);
+    let node = past.node.hostname();
+    let name = past.source;
     let (declared, actual, remedy) = match expected {
         Expected::External => (
             "lasting",

@@ -1,4 +1,4 @@
-//! The label that blocks destinations, whoever has created the stack.
+//! The label that blocks destinations, also in a stack that an operator has created.
 
 use types::Stack;
 use types::blocked::{BLOCKED_LABEL, Blocked};

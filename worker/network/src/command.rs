@@ -26,7 +26,7 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 /// A call of the method of [`crate::NetworkHandle`] with the same name. `task` can also be the ID
 /// of a local container. `Adjust` changes its networks. `Retain` releases all tasks except `known`,
 /// and returns the running ones with their PIDs. `Flush` waits until all rules are up to date.
-/// `Verify` repairs the kernel state and reports on it; `ReconcileNow` only schedules a repair.
+/// `Verify` repairs the kernel state and reports on it; `ReconcileNow` only starts a repair.
 #[derive(Debug)]
 pub(crate) enum Command {
     Reserve { task: TaskId, request: NetworkRequest, reply: Reply<Sandbox> },

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use crate::deletions::Deletions;
 use crate::host::InterfaceParameters;
 use crate::message::{self, ContainerInterface, LinkState, RemoteNode};
-use crate::observe::{self, Observed};
+use crate::observe::{self, Observed, Scope};
 use crate::plan::Change;
 use crate::socket::{Request, Socket};
 use crate::state::{Link, LinkKind, LinkName};
@@ -66,8 +66,8 @@ impl KernelNetwork {
         })
     }
 
-    pub(crate) fn observe(&mut self) -> io::Result<Observed> {
-        let observed = observe::observe(&mut self.socket)?;
+    pub(crate) fn observe(&mut self, scope: Scope) -> io::Result<Observed> {
+        let observed = observe::observe(&mut self.socket, scope)?;
         self.indices.clone_from(&observed.indices);
         Ok(observed)
     }

@@ -246,7 +246,7 @@ impl NetworkHandle {
         }
     }
 
-    /// Schedules an immediate repair, for example for a new device, and does not wait for it.
+    /// Attaches new tunnel devices, or schedules an immediate repair and does not wait for it.
     pub async fn reconcile_now(&self) -> Result<(), Error> {
         self.call(|reply| Command::ReconcileNow { reply }).await
     }

@@ -57,7 +57,7 @@ pub(crate) struct ListedLink {
 /// Reads the subnets that this machine uses apart from the networks of the cluster: those of its
 /// addresses, routes and DNS servers.
 pub fn machine_subnets() -> io::Result<Vec<IpNet>> {
-    Ok(observe(&mut Socket::open()?)?.machine.subnets)
+    Ok(observe(&mut Socket::open()?, Scope::Everything)?.machine.subnets)
 }
 
 /// The addresses of this machine with the names of their interfaces, except link-local IPv6 addresses
@@ -102,8 +102,15 @@ impl AddressWatch {
     }
 }
 
-/// Reads the complete state.
-pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
+/// The part of the state that is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// Only the links, which are few next to their entries.
+    Links,
+    Everything,
+}
+
+pub(crate) fn observe(socket: &mut Socket, scope: Scope) -> io::Result<Observed> {
     let links = read_links(socket)?;
     let names: BTreeMap<_, _> = links.iter().map(|link| (link.index, link.name.clone())).collect();
     let mut observed = Observed {
@@ -124,6 +131,9 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
         } else if message.header.flags.contains(LinkFlags::Loopback) || is_kind("Dummy") {
             observed.loopbacks.insert(name.clone());
         }
+    }
+    if scope == Scope::Links {
+        return Ok(observed);
     }
     for (index, address) in read_addresses(socket)? {
         let Some(&(name, mtu)) = names_and_mtus.get(&index) else { continue };

@@ -6,14 +6,14 @@ use std::io;
 use ipnet::IpNet;
 use types::address_conflict::overlap;
 
-use crate::observe::{Observed, observe};
+use crate::observe::{Observed, Scope, observe};
 use crate::socket::Socket;
 use crate::state::LinkName;
 
 /// Returns a subnet of the outbound bridge, and an overlapping one of the machine. The former was
 /// free when it was chosen, but the machine can get new addresses and routes at any time.
 pub fn outbound_conflict() -> io::Result<Option<(IpNet, IpNet)>> {
-    let observed = observe(&mut Socket::open()?)?;
+    let observed = observe(&mut Socket::open()?, Scope::Everything)?;
     Ok(find(&observed))
 }
 

@@ -60,6 +60,7 @@ mod journal;
 mod links;
 mod more_ports;
 mod networks;
+mod new_taps;
 mod packet_filter;
 mod reservations;
 mod reverse_path;
@@ -194,7 +195,7 @@ impl Reconciler {
                     Ok(Command::Verify { reply }) => verifying.push(reply),
                     Ok(Command::Flush { reply }) => flushing.push(reply),
                     Ok(Command::ReconcileNow { reply }) => {
-                        self.schedule.pass_now();
+                        self.attach_tunnel_devices();
                         respond(reply, Ok(()));
                     }
                     Err(mpsc::error::TryRecvError::Empty) => break,
@@ -269,7 +270,12 @@ impl Reconciler {
         // Resets the eventfd. That fails with `EAGAIN` if another event has ended the wait.
         let _ = rustix::io::read(&self.wake, &mut [0; size_of::<u64>()]);
         if self.links.drain_notifications(self.assumed.as_ref()) {
-            self.schedule.pass_soon();
+            if self.filter.encryption.missing_devices().is_empty() {
+                self.schedule.pass_soon();
+            } else {
+                // They are probably about a new tunnel device, whose creator will announce it.
+                self.schedule.pass_to_confirm();
+            }
         }
         let notified = self.nft_notifications.drain();
         if notified.is_firewall_changed {
@@ -502,12 +508,7 @@ impl Reconciler {
     /// them, so a later pass confirms the state.
     fn ignore_notifications(&mut self) {
         if self.links.drain_notifications(None) {
-            if self.filter.encryption.missing_devices().is_empty() {
-                self.schedule.pass_to_confirm();
-            } else {
-                // An ignored notification may have announced a missing tunnel device.
-                self.schedule.pass_soon();
-            }
+            self.schedule.pass_to_confirm();
         }
     }
 }

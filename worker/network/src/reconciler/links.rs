@@ -18,7 +18,7 @@ use crate::inputs::NetworkInputs;
 use crate::machine::{ContainerEnd, FailedChange, KernelNetwork};
 use crate::message::{self, ContainerInterface};
 use crate::mtu::{MTU_DEFAULT, Underlay, path, smallest_mtu};
-use crate::observe::{LinkAddress, Observed};
+use crate::observe::{LinkAddress, Observed, Scope};
 use crate::path_mtu::PathMtu;
 use crate::plan::Change;
 use crate::records::Record;
@@ -81,7 +81,7 @@ impl Links {
     }
 
     pub(super) fn observe(&mut self) -> Result<Observed, Error> {
-        self.kernel.observe().map_err(Error::kernel("read the node's links"))
+        self.kernel.observe(Scope::Everything).map_err(Error::kernel("read the node's links"))
     }
 
     /// Applies changes on the node, and returns the rejected ones. The other end of each new veth

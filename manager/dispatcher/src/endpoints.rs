@@ -38,8 +38,8 @@ use self::records::Record;
 use crate::outgoing::EncodedChange;
 
 const TASKS_WITHOUT_PAUSE: u32 = 200;
-const PAUSE_PER_TASK: Duration = Duration::from_micros(500);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_PER_TASK: Duration = Duration::from_micros(1500);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// A hash of an encoded record.
 type Fingerprint = u64;

@@ -32,6 +32,7 @@ pub mod project;
 mod raw_json;
 mod result;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ctl_client::connection::connect::{Connection, Host};
@@ -76,11 +77,17 @@ impl Build {
             output::note("warning: limits of CPUs and swap have no effect on builds");
         }
         let connection = host.connect().await?;
-        let sieve = Sieve::default().with(&self);
+        let sieve = Sieve::without_project(&self);
         let mut consents = Consents::default();
         let outcome = Box::pin(self.build(&connection, &files, sieve, &mut consents)).await?;
         // `--check` builds no image, so there is no result to report.
         if self.check { Ok(()) } else { self.report_result(&outcome.built) }
+    }
+
+    /// The contexts on this machine. A URL is no path that exists.
+    fn local_contexts(&self) -> impl Iterator<Item = PathBuf> {
+        let named = self.build_context.iter().filter_map(|context| context.directory());
+        named.chain([self.path.clone()]).filter(|path| path.exists())
     }
 
     async fn build(

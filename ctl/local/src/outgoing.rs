@@ -74,6 +74,17 @@ impl PrivateFiles {
         files
     }
 
+    /// The files like `.env` in the contexts of a build that has no project.
+    pub(crate) fn of_contexts(contexts: impl Iterator<Item = PathBuf>) -> Self {
+        let mut found = vec![];
+        contexts.for_each(|context| find_dotenv_files(&context, DOTENV_DEPTH_MAX, &mut found));
+        let mut files = Self::default();
+        for path in found.iter().filter(|path| path.is_file()) {
+            files.add(path, Private::Variables);
+        }
+        files
+    }
+
     /// A file that is missing or out of reach is left out, because no transfer can send it.
     pub(crate) fn add(&mut self, path: &Path, private: Private) {
         // `/dev/null` often stands in for an unused secret.
@@ -127,9 +138,7 @@ fn find_dotenv_files(directory: &Path, depth: usize, found: &mut Vec<PathBuf>) {
 /// The transfer that would take a file along.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carrier {
-    /// A build outside of a deployment reads it. As in Docker, it gets all that it reads.
-    PlainBuild,
-    /// A step of a deployment's build names it.
+    /// A step of a build names it.
     Build,
     /// It lies in a directory that such a step reads.
     BuiltDirectory,
@@ -192,17 +201,10 @@ pub fn decide(
         (Carrier::Spec, Some(Private::Secret(key))) => Verdict::Warn(format!(
             "{name} is the file of secret {key}, but {readers}: use it only as a secret"
         )),
-        (
-            Carrier::PlainBuild | Carrier::Build,
-            Some(Private::Secret(key) | Private::MountedSecret(key)),
-        ) => Verdict::Warn(format!(
-            "the build reads {name}, the file of secret {key}, so the node stores it \
-             unencrypted: add it to .dockerignore"
-        )),
-        (Carrier::PlainBuild, Some(Private::Variables | Private::IgnoredVariables)) => {
+        (Carrier::Build, Some(Private::Secret(key) | Private::MountedSecret(key))) => {
             Verdict::Warn(format!(
-                "the build reads {name}, so the node stores its variables unencrypted: add it to \
-                 .dockerignore"
+                "the build reads {name}, the file of secret {key}, so the node stores it \
+                 unencrypted: add it to .dockerignore"
             ))
         }
         (Carrier::Spec, _) if is_outside => Verdict::Warn(format!(
@@ -327,8 +329,6 @@ mod tests {
             (Carrier::Spec, Some(&secret), false, ["warn", "warn"]),
             (Carrier::Spec, Some(&Private::Variables), false, ["send", "send"]),
             (Carrier::Secret, None, true, ["ask", "send"]),
-            (Carrier::PlainBuild, Some(&secret), false, ["warn", "warn"]),
-            (Carrier::PlainBuild, Some(&Private::Variables), false, ["warn", "warn"]),
             (Carrier::BuiltDirectory, Some(&secret), false, ["omit", "omit"]),
             (Carrier::BuiltDirectory, Some(&Private::Variables), false, ["ask", "ask"]),
             (Carrier::Build, Some(&secret), false, ["warn", "warn"]),

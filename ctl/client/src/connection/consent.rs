@@ -75,16 +75,18 @@ pub async fn confirm(kinds: &RiskKinds) -> bool {
     matches!(output::confirm_or_recommend(&question, "--accept").await, Ok(true))
 }
 
-/// Fails unless the user accepts these kinds of the risks that a deployment has just printed.
-pub async fn confirm_deployment(
+/// Fails unless the user accepts these kinds of the risks that a command has just printed. `outcome`
+/// then begins the error, as in `nothing was deployed`.
+pub async fn require(
     connection: &Connection,
     kinds: &RiskKinds,
+    outcome: &str,
 ) -> Result<(), crate::error::Error> {
     let open = RiskKinds(&kinds.0 - &connection.accepted().0);
     if open.0.is_empty() || confirm(&open).await {
         return Ok(());
     }
     Err(crate::error::Error::Failed(format!(
-        "nothing was deployed: remove the risk that the warnings name, or accept it with --accept {open}"
+        "{outcome}: remove the risk that the warnings name, or accept it with --accept {open}"
     )))
 }

@@ -22,17 +22,19 @@ use crate::outgoing::{Carrier, Outgoing, Private, PrivateFiles, Verdict, decide}
 #[derive(Clone, Default)]
 pub(super) struct Sieve {
     pub(super) files: PrivateFiles,
-    /// Any other build gets all that it reads.
-    pub(super) is_of_deployment: bool,
 }
 
 impl Sieve {
     /// The rules for a build of a project, with the files of the build's own secrets.
     pub(super) fn of(project: &compose::Project, build: &super::Build) -> Self {
-        Self { files: PrivateFiles::of(project), is_of_deployment: project.is_stack() }.with(build)
+        Self { files: PrivateFiles::of(project) }.with(build)
     }
 
-    pub(super) fn with(mut self, build: &super::Build) -> Self {
+    pub(super) fn without_project(build: &super::Build) -> Self {
+        Self { files: PrivateFiles::of_contexts(build.local_contexts()) }.with(build)
+    }
+
+    fn with(mut self, build: &super::Build) -> Self {
         for secret in &build.secret {
             if let Some(path) = secret.file() {
                 self.files.add(path, Private::Secret(secret.id.clone()));
@@ -53,11 +55,8 @@ impl Sieve {
         let mut verdicts = vec![];
         let mut omitted = vec![];
         for file in listed.files.iter().filter(|file| inodes.contains(&file.inode)) {
-            let carrier = match (self.is_of_deployment, is_named(&file.path, paths)) {
-                (false, _) => Carrier::PlainBuild,
-                (true, true) => Carrier::Build,
-                (true, false) => Carrier::BuiltDirectory,
-            };
+            let carrier =
+                if is_named(&file.path, paths) { Carrier::Build } else { Carrier::BuiltDirectory };
             let verdict = decide(Outgoing {
                 name: &file.path,
                 carrier,
@@ -104,8 +103,8 @@ impl Consents {
         questions.retain(|question| !self.has(question));
         if !questions.is_empty() {
             output::warnings(&questions);
-            consent::confirm_deployment(connection, &RiskKinds([RiskKind::PrivateFile].into()))
-                .await?;
+            let kinds = RiskKinds([RiskKind::PrivateFile].into());
+            consent::require(connection, &kinds, "no image was built").await?;
             self.0.extend(questions.iter().map(|question| fingerprint(question)));
         }
         Ok(())
@@ -120,7 +119,7 @@ mod tests {
     use crate::build::context;
 
     #[test]
-    fn deployment_only_sends_the_file_of_a_secret_that_a_step_names() {
+    fn build_only_sends_the_file_of_a_secret_that_a_step_names() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("keys")).unwrap();
         for name in ["keys/one", "keys2", "password"] {
@@ -130,17 +129,16 @@ mod tests {
         for name in ["keys", "password"] {
             files.add(&dir.path().join(name), Private::Secret(name.to_owned()));
         }
-        for (is_of_deployment, source, expected) in [
-            (true, ".", "keys2"),
-            (true, "*", "keys2"),
-            (true, "./password*", "password"),
-            (true, "keys/one", "keys keys/one"),
-            (false, ".", "keys keys/one keys2 password"),
+        for (source, expected) in [
+            (".", "keys2"),
+            ("*", "keys2"),
+            ("./password*", "password"),
+            ("keys/one", "keys keys/one"),
         ] {
             let paths = [ReadPath::of_mount(source)];
             let mut listed = context::list(dir.path(), &Ignore::default()).unwrap();
             listed.narrow(&paths);
-            Sieve { files: files.clone(), is_of_deployment }.sift(dir.path(), &paths, &mut listed);
+            Sieve { files: files.clone() }.sift(dir.path(), &paths, &mut listed);
             let sent = Vec::from_iter(listed.files.into_iter().map(|file| file.path));
             assert_eq!(sent.join(" "), expected, "{source}");
         }

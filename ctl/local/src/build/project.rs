@@ -101,11 +101,9 @@ async fn build_one(
     let (build, files) = prepare(project, service, flags, base_images)?;
     // `compose up` is for the user's own machine, where mounts from outside need no consent either.
     if project.is_stack() {
-        let named = build.build_context.iter().filter_map(|context| context.directory());
-        // A URL is no path that exists.
-        let contexts = named.chain([build.path.clone()]).filter(|path| path.exists());
         let of_secrets = section.secret_keys().map(|key| decide_about_secret(project, key));
-        let questions = contexts
+        let questions = build
+            .local_contexts()
             .map(|context| decide_about_context(&context, &project.directory))
             .chain(of_secrets)
             .filter_map(|verdict| if let Verdict::Ask(text) = verdict { Some(text) } else { None });

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use compose::Project;
 use ctl_client::connection::connect::{Connection, Host};
+use ctl_client::connection::consent;
 use ctl_client::error::Error;
 use ctl_client::output;
 use ctl_local::build::deployment::Goal;
@@ -24,7 +25,6 @@ use super::files::Files;
 use super::leftovers::{self, Refused};
 use super::notes::Notes;
 use super::predecessors::Predecessors;
-use super::question::confirm_risks;
 use super::renamed::NameSource;
 use super::request::{DeployFlags, plan_or_problems, set_spec};
 use super::stored::{Choice, Stored};
@@ -113,7 +113,7 @@ impl<'a> FileSource<'a> {
         if goal == Goal::Deploy {
             let kinds = mistake.map(|_| RiskKind::OtherProject).into_iter();
             let kinds = RiskKinds(kinds.chain(checkout.predecessors.kind()).collect());
-            confirm_risks(&connection, &kinds).await?;
+            consent::require(&connection, &kinds, "nothing was deployed").await?;
             connection.check_release().await?;
         }
 

@@ -12,6 +12,7 @@
 //!    longer count, and the command continues with step 2.
 //! 7. Wait for the verdict of the managers.
 
+use ctl_client::connection::consent;
 use ctl_client::error::Error;
 use ctl_client::objections::StopAnyway;
 use ctl_client::output;
@@ -26,7 +27,7 @@ use types::stack::saving::SavedData;
 use super::draft::{Draft, Plan, Source};
 use super::ending::{Achieved, Waiting, print_result};
 use super::progress::WaitFlags;
-use super::question::{Question, confirm_files, confirm_risks};
+use super::question::{Question, confirm_files};
 use super::saving::{self, Report, SaveData, Tense};
 use super::transfer::FileRisk;
 use super::{plan, report};
@@ -116,7 +117,7 @@ impl Deployment<'_> {
         let is_leak = |risk: &FileRisk| matches!(risk, FileRisk::Leak(_));
         let mut kinds = RiskKinds::unaccepted(&plan.changes.risks);
         kinds.0.extend(file_risks.iter().any(is_leak).then_some(RiskKind::PrivateFile));
-        confirm_risks(&draft.connection, &kinds).await?;
+        consent::require(&draft.connection, &kinds, "nothing was deployed").await?;
         if self.question == Question::AboutFiles && !file_risks.iter().all(is_leak) {
             confirm_files().await?;
         }

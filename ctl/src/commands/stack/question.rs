@@ -2,7 +2,6 @@
 
 use std::io::IsTerminal as _;
 
-pub(super) use ctl_client::connection::consent::confirm_deployment as confirm_risks;
 use ctl_client::error::Error;
 use ctl_client::output;
 

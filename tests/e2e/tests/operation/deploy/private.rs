@@ -142,6 +142,9 @@ fn check_sent_file_that_becomes_a_secret(lab: &Lab, laptop: &Laptop) {
 fn check_copy_of_the_project(lab: &Lab, laptop: &Laptop) {
     laptop.write("Dockerfile", "FROM busybox:1\nCOPY . /site");
     laptop.refuses(&format!("{DEPLOY} --yes"), "a build copies .env with its directory");
+    let build = "build --quiet --tag localhost/shop/plain .";
+    laptop.refuses(build, "a build copies .env with its directory");
+    laptop.run(&format!("{build} {ACCEPT}"));
     laptop.run(&format!("{DEPLOY} {ACCEPT}"));
     let files = lab.node(0).run("exec shop_web.1 busybox ls -A /site");
     for (name, is_copied) in [(".env", true), ("password", false), ("twin", false), ("keys", false)]

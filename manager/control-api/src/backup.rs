@@ -1,6 +1,7 @@
 //! Scheduled backups: their destination, the requests of users, and the start of restores.
 
 mod deployers;
+mod masking;
 mod paths;
 mod reports;
 
@@ -334,6 +335,7 @@ impl ControlApi {
         let kind = request.kind;
         let id = self.new_move_id();
         let plan = || self.plan_restore(request, id);
+        self.accept_origin(request)?;
         let planned = plan()?;
         let state = self.state();
         if let Some(source) = state.node(planned.from).filter(|_| planned.id == id) {

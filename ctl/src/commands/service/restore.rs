@@ -342,20 +342,20 @@ async fn finish(
              job run {name}`"
         ));
     }
-    let have_started = wait_for_tasks(connection, restored).await;
+    let started = wait_for_tasks(connection, restored).await;
     for name in &repeated {
-        if have_started {
+        if started.is_ok() {
             since::wait_for_migration(connection, name).await?;
         } else {
             output::note(format!("migration {name} runs again as soon as its dependencies run"));
         }
     }
-    Ok(())
+    started
 }
 
-/// Returns whether the restored slots run. Their data is back in any case, so a failure only warns.
-async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) -> bool {
-    let mut have_started = true;
+/// Fails if a restored slot does not run in time.
+async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) -> Result<(), Error> {
+    let mut errors = vec![];
     let deadline = Instant::now() + START_WAIT_MAX;
     for volume_move in restored {
         let Some(restore) = &volume_move.restore else { continue };
@@ -365,18 +365,17 @@ async fn wait_for_tasks(connection: &Connection, restored: &[VolumeMove]) -> boo
         // A request can fail during an election, so it is repeated too.
         while !matches!(is_starting(connection, service, slot, volume_move).await, Ok(false)) {
             if Instant::now() >= deadline {
-                drop(progress);
-                output::note(format!(
-                    "warning: {service}.{slot} does not run yet: see `swarmctl service ps {service}`"
-                ));
-                have_started = false;
+                errors.push(Error::Failed(format!(
+                    "the data of {service}.{slot} is restored, but its task does not run yet: see \
+                     `swarmctl service ps {service}`"
+                )));
                 break;
             }
             progress.show(format!("waiting for {service}.{slot} to start"));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-    have_started
+    Error::join(errors)
 }
 
 /// Whether a slot should have a running task on the restored volumes, and has none.

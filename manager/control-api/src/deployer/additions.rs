@@ -15,7 +15,7 @@ use types::deployer::{CONFINED_LABEL, Confinement, MANAGERS, WORKERS_ONLY};
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 use types::volume::can_name;
-use types::{NodeRole, Service, TaskSpec};
+use types::{NodeRole, Service, ServiceSpec, TaskSpec};
 use volumes::{Volumes, named_volumes};
 
 /// The limit of each container for which a deployer sets none.
@@ -137,17 +137,28 @@ pub(super) fn volume_on_manager(
 pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
     let name = &stored.spec.name;
     let limits = [&*stored.spec.task, task].map(|spec| spec.resources.limits.memory_bytes);
-    (limits == [0, 0]).then(|| Risk {
-        kind: RiskKind::AddedLimit,
- nodes: vec![],
- is_accepted: false,
-        service: name.clone(),
-        subject: "memory".to_owned(),
-        problem: format!(
+    (limits == [0, 0]).then(|| {
+        let problem = format!(
             "service {name} has no memory limit, but with a deployer its tasks are killed above {} MiB",
             MEMORY_BYTES_DEFAULT >> 20
-        ),
-        remedy: "set deploy.resources.limits.memory to what it needs".to_owned(),
+        );
+        let remedy = "set deploy.resources.limits.memory to what it needs";
+        Risk::new(RiskKind::AddedLimit, name, "memory", problem, remedy)
+    })
+}
+
+/// The risk of a new service that the default schedule omits. Its repository would have its name, and
+/// `shop_x_db` can also be a service of the stack `shop_x`.
+pub(super) fn backup_risk(state: &State, stack: &str, spec: &ServiceSpec) -> Option<Risk> {
+    let name = &spec.name;
+    let is_ambiguous = name.strip_prefix(stack)?.matches('_').count() > 1;
+    let has_data = named_volumes(&spec.task)
+        .any(|mount| !mount.read_only && !spec.leaves_unsaved(&mount.source));
+    let would_be_saved = state.backups().is_some() && spec.mode.replicas().is_some() && has_data;
+    (is_ambiguous && would_be_saved).then(|| {
+        let problem = format!("the volumes of service {name} would have no backup");
+        let remedy = "in a deployer's stack, write - instead of _ in the name of that service";
+        Risk::new(RiskKind::Unsaved, name, "backup", problem, remedy)
     })
 }
 

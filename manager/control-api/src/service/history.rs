@@ -38,13 +38,13 @@ impl ControlApi {
         Ok(views)
     }
 
-    /// The target of a rollback without a number, and a warning if that is not the previous spec. An
-    /// update that has only changed protections or maintenance is no release, and is skipped.
+    /// The target of a rollback without a number. An update that has only changed protections or
+    /// maintenance is no release, and is skipped.
     pub(super) async fn previous_release(
         &self,
         state: &State,
         service: &Service,
-    ) -> Result<(ServiceSpec, Option<String>), Error> {
+    ) -> Result<ServiceSpec, Error> {
         let present = &service.spec;
         let previous = service.previous_spec.as_ref().ok_or_else(|| {
             Error::Precondition(format!("service {} does not have a previous spec", present.name))
@@ -60,12 +60,10 @@ impl ControlApi {
             && let Some(entry) =
                 state.history(ObjectId::Service(service.id)).iter().rfind(is_other_release)
         {
-            let number = entry.deployment.number;
-            let spec = self.earlier_spec(state, service, number).await?;
-            let warning = format!("returning to deployment {number}, and skipping the later ones");
-            return Ok((at_present_scale(spec), Some(warning)));
+            let spec = self.earlier_spec(state, service, entry.deployment.number).await?;
+            return Ok(at_present_scale(spec));
         }
-        Ok((previous.clone(), None))
+        Ok(previous.clone())
     }
 
     /// The spec of an earlier deployment, if its secrets, configs, networks and image still exist.

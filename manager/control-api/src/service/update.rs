@@ -100,9 +100,8 @@ impl ControlApi {
         let spec = match &update.to {
             UpdateTo::Spec(spec) => spec,
             UpdateTo::Previous => {
-                let (previous, note) = self.previous_release(&state, stored).await?;
-                let (changed, warnings) = self.rolled_back_service(&state, stored, &previous)?;
-                return Ok((changed, note.into_iter().chain(warnings).collect()));
+                let previous = self.previous_release(&state, stored).await?;
+                return self.rolled_back_service(&state, stored, &previous);
             }
             UpdateTo::Deployment(number) => {
                 let earlier = self.earlier_spec(&state, stored, *number).await?;

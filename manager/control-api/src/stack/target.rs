@@ -114,14 +114,7 @@ pub(super) fn select(
             })?
         }
     };
-    let mut target = target_in_history(state, stack, earlier)?;
-    let number = earlier.deployment.number;
-    if !matches!(goal, RollbackGoal::Number(_)) && number + 1 < present.number {
-        target
-            .warnings
-            .push(format!("returning to deployment {number}, and skipping the later ones"));
-    }
-    Ok(Some(target))
+    target_in_history(state, stack, earlier).map(Some)
 }
 
 fn target_in_history(state: &State, stack: &Stack, earlier: &Earlier) -> Result<Target, Error> {

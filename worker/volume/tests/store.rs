@@ -156,13 +156,15 @@ async fn interrupted_copy_keeps_files_of_programs() {
     }
 }
 
-/// Starts a plugin that accepts everything. Returns the methods of the requests that it receives.
+/// Starts a plugin that accepts everything, unless its name is `broken`. Returns the methods of the
+/// requests that it receives.
 fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
     std::fs::create_dir_all(dir.join("plugins")).unwrap();
     let socket = dir.join(format!("plugins/{name}.sock"));
     let listener = UnixListener::bind(socket).unwrap();
     let requests = Arc::new(Mutex::new(vec![]));
     let received = Arc::clone(&requests);
+    let is_broken = name == "broken";
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
@@ -175,6 +177,7 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
             // The plugin already has the volume `old`. Its responses mix the case of keys and
             // contain `null`, which Go's decoder accepts.
             let body = match method {
+                "VolumeDriver.Get" | "VolumeDriver.List" if is_broken => r#"{"Err":"no storage"}"#,
                 "VolumeDriver.Get" if request.contains("\"old\"") => {
                     r#"{"volume":{"name":"old"},"Err":null}"#
                 }
@@ -393,6 +396,16 @@ async fn silent_plugin_does_not_cause_an_empty_volume() {
     start_plugin(dir.path(), "san");
     store.attach(task, "db.1", &[request("old")]).await.unwrap();
     assert_eq!(store.get("old").unwrap().volume.driver, "san");
+}
+
+#[tokio::test]
+async fn error_of_a_plugin_does_not_cause_an_empty_volume() {
+    let (dir, store) = new_store();
+    start_plugin(dir.path(), "broken");
+    let attached = store.attach(TaskId::from_number(1), "db.1", &[request("old")]).await;
+    let waiting = attached.unwrap_err();
+    assert!(waiting.is_temporary() && waiting.to_string().contains("plugin broken"), "{waiting}");
+    assert!(names(&store).is_empty());
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use types::Labels;
 use types::volume::is_valid_volume_name;
 
-use super::{PluginOptions, Plugins, lenient};
+use super::{Plugin, PluginOptions, Plugins, lenient};
 use crate::Error;
 
 /// Time limit for querying a plugin's volumes. Short, because each new local volume waits for it.
@@ -28,7 +28,9 @@ impl Plugins {
     pub(crate) async fn driver_of(&self, name: &str) -> Result<Option<String>, Error> {
         let has_volume = |driver: String| async move {
             let plugin = self.plugin(&driver, "find a volume").await?;
-            plugin.has_volume(name, SEARCH_TIMEOUT).await
+            // A plugin answers with an error both if it lacks the volume and if its storage fails.
+            Ok(plugin.has_volume(name, SEARCH_TIMEOUT).await?
+                || plugin.volumes().await?.iter().any(|listed| listed == name))
         };
         let mut result = Ok(None);
         for (driver, answer) in self.request_all(has_volume).await {
@@ -47,11 +49,7 @@ impl Plugins {
     /// The names of the volumes of each plugin. As in Docker, a plugin that fails is left out.
     pub(crate) async fn volumes(&self) -> Vec<(String, Vec<String>)> {
         let list = |driver: String| async move {
-            let plugin = self.plugin(&driver, "list its volumes").await?;
-            let empty_object = Labels::new();
-            let response = plugin.call("VolumeDriver.List", &empty_object, SEARCH_TIMEOUT).await?;
-            let names = response.volumes.into_iter().map(|volume| volume.name);
-            Ok(names.filter(|name| is_valid_volume_name(name)).collect())
+            self.plugin(&driver, "list its volumes").await?.volumes().await
         };
         let mut lists = vec![];
         for (driver, answer) in self.request_all(list).await {
@@ -71,6 +69,15 @@ impl Plugins {
         let drivers = self.names();
         let results = join_all(drivers.clone().into_iter().map(request)).await;
         drivers.into_iter().zip(results).collect()
+    }
+}
+
+impl Plugin<'_> {
+    async fn volumes(&self) -> Result<Vec<String>, Error> {
+        let empty_object = Labels::new();
+        let response = self.call("VolumeDriver.List", &empty_object, SEARCH_TIMEOUT).await?;
+        let names = response.volumes.into_iter().map(|volume| volume.name);
+        Ok(names.filter(|name| is_valid_volume_name(name)).collect())
     }
 }
 

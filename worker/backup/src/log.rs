@@ -1,7 +1,7 @@
 //! The write-ahead log of PostgreSQL on a node. [`types::backup::LogRecord`] has the terms.
 //!
 //! PostgreSQL's own programs receive and replay it, in containers of the database's image. These have
-//! no network and no capabilities. This file and `log/replay.sh` have all their commands.
+//! no network and no capabilities. This file and its two scripts have all their commands.
 
 pub(crate) mod kept;
 pub(crate) mod stream;
@@ -28,6 +28,7 @@ const SOCKET_DIR: &str = "/tmp/socket";
 const SOCKET: &str = ".s.PGSQL.5432";
 /// The end of the name of a segment that is still written.
 const PARTIAL: &str = ".partial";
+const RECEIVE_SCRIPT: &str = include_str!("log/receive.sh");
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -73,10 +74,11 @@ async fn start_receiver(
     dir: &Path,
 ) -> Result<(Guard, ExecProcess), Error> {
     let line = format!(
-        "pg_receivewal --no-loop --no-password --status-interval=1 --directory={LOG_DIR} --host={SOCKET_DIR} --port=5432"
+        "--no-loop --no-password --status-interval=1 --directory={LOG_DIR} --host={SOCKET_DIR} --port=5432"
     );
-    spec.args = line
-        .split(' ')
+    spec.args = ["sh", "-c", RECEIVE_SCRIPT, "receive"]
+        .into_iter()
+        .chain(line.split(' '))
         .map(str::to_owned)
         .chain([format!("--username={}", database.user)])
         .collect();
@@ -255,4 +257,25 @@ pub(crate) async fn test(
     let replayed = log.replay(restic, database, &restored).await;
     blocking(move || drop(dir)).await;
     replayed.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn image_that_cannot_replay_receives_no_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let install = |name: &str| std::os::unix::fs::symlink("/bin/true", dir.path().join(name));
+        for name in ["postgres", "pg_receivewal", "cksum", "cp", "head", "rm", "touch"] {
+            install(name).unwrap();
+        }
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.args(["-c", RECEIVE_SCRIPT]).env("PATH", dir.path());
+        let refused = shell.output().unwrap();
+        assert!(!refused.status.success());
+        assert_eq!(refused.stderr, b"the image lacks pg_controldata\n");
+        install("pg_controldata").unwrap();
+        assert!(shell.status().unwrap().success());
+    }
 }

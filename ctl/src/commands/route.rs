@@ -15,7 +15,7 @@ use proto::control::{ListFailingRoutesRequest, ListRoutesRequest, RetryCertifica
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 
-const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The subcommands of `swarmctl route`.
 #[derive(Debug, Subcommand)]
@@ -142,7 +142,7 @@ pub(crate) async fn print_states(connection: &Connection, specs: &[ServiceSpec])
             let state = certificate(status, Timestamp::now());
             output::note(format!("route {}, certificate: {state}", status.route.name()));
         }
-        warn_of_proxies(&listed);
+        warn_of_outdated_proxies(connection, listed).await;
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) async fn warn_of_old_passwords(connection: &Connection, secret: &str)
     if let Ok(listed) = list(connection).await
         && listed.routes.iter().any(|status| status.route.auth == name)
     {
-        warn_of_proxies(&listed);
+        warn_of_outdated_proxies(connection, listed).await;
     }
 }
 
@@ -225,13 +225,27 @@ pub(crate) async fn wait_for_certificates(
             is_announced = true;
             output::note(format!("waiting for the certificate of {}", first.route.host));
         }
-        tokio::time::sleep(CERTIFICATE_POLL_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The `url` of a route for a list of addresses, with a mark if its visitors get 503.
 pub(crate) fn marked(url: String, route: &types::route::Route) -> String {
     if route.is_in_maintenance { url + " (in maintenance)" } else { url }
+}
+
+/// Names the proxies that miss a change. After an election or a restart, their nodes first get the
+/// time to connect by themselves.
+pub(crate) async fn warn_of_outdated_proxies(connection: &Connection, mut listed: RouteList) {
+    let deadline = tokio::time::Instant::now() + proto::SESSION_RETRY_MAX;
+    while !listed.routes.is_empty()
+        && listed.proxies.iter().any(|proxy| proxy.is_disconnected)
+        && tokio::time::Instant::now() < deadline
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        listed = list(connection).await.unwrap_or(listed);
+    }
+    warn_of_proxies(&listed);
 }
 
 pub(crate) fn warn_of_proxies(list: &RouteList) {

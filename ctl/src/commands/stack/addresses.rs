@@ -35,8 +35,8 @@ pub(super) async fn print(
     let routes = if has_routes { routes? } else { RouteList::default() };
     let nodes = if has_ports { nodes? } else { vec![] };
     let tasks = tasks_with_host_ports(connection, services).await?;
-    route::warn_of_proxies(&routes);
     let addresses = by_service(services, routes.settings.ports(), &nodes, &tasks);
+    route::warn_of_outdated_proxies(connection, routes).await;
     let width = addresses.keys().map(|name| name.len()).max().unwrap_or(0);
     for (name, mut texts) in addresses {
         if texts.len() > SHOWN_MAX {

@@ -142,8 +142,11 @@ fn missing_tasks(service: &Service, running: u64, desired: u64, tasks: &[Task]) 
     }
     let slots = slots_without_running_task(tasks);
     // While a task waits for its restart, the error is in its predecessor, so the last two tasks of
-    // a slot count. The errors of older tasks may have been solved long ago.
-    let mut recent = slots.iter().flat_map(|slot| slot.iter().rev().take(2));
+    // a slot count. The errors of older tasks, or of another version, may have been solved long ago.
+    let mut recent = slots.iter().flat_map(|slot| {
+        let is_of_newest = |task: &&&Task| slot.last().is_some_and(|last| last.spec == task.spec);
+        slot.iter().rev().take(2).filter(is_of_newest)
+    });
     if let Some(task) = recent.find(|task| !task.status.err.is_empty()) {
         let error = &task.status.err;
         if task.status.state != TaskState::Failed {
@@ -337,6 +340,20 @@ mod tests {
             assert_eq!(found.problem, format!("1 of 2 tasks run: {expected}"));
             assert_eq!(found.is_error, is_error, "{expected}");
         }
+    }
+
+    #[test]
+    fn error_of_a_withdrawn_version_does_not_explain_a_starting_task() {
+        let mut crashed = task(1);
+        crashed.status.state = TaskState::Failed;
+        crashed.status.err = "exit 1".to_owned();
+        std::sync::Arc::make_mut(&mut crashed.spec).container.image = "web:broken".into();
+        let mut starting = task(2);
+        starting.slot = crashed.slot;
+        starting.meta.created_at = crashed.meta.created_at.plus(std::time::Duration::from_secs(1));
+        starting.status.state = TaskState::Preparing;
+        let found = missing_tasks(&service(1), 0, 1, &[crashed, starting]);
+        assert!(!found.is_error && found.problem.ends_with("is preparing"), "{found:?}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use types::container_spec::MountKind;
 use types::deployment::Stage;
 use types::finding::{Check, Finding};
 use types::node::NodeState;
+use types::reboot::PendingReboot;
 use types::service::labels::ROUTE;
 use types::stack::STACK_LABEL;
 use types::trial::TrialState;
@@ -50,8 +51,10 @@ pub(crate) fn findings(
     for task in tasks {
         tasks_by_service.entry(task.service_id).and_modify(|tasks| tasks.push(task.clone()));
     }
-    let absent_nodes: Vec<&Node> =
-        nodes.iter().filter(|node| node.status.state != NodeState::Ready).collect();
+    let is_absent = |node: &&Node| {
+        node.status.state != NodeState::Ready || PendingReboot::is_marked(&node.spec)
+    };
+    let absent_nodes: Vec<&Node> = nodes.iter().filter(is_absent).collect();
     let mut findings = vec![];
     for view in views.iter().filter(|view| !view.service.is_turned_off) {
         let service = &view.service;

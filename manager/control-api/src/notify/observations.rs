@@ -106,13 +106,17 @@ impl Present {
         nodes: &[NodeView],
     ) -> Vec<Observation<'a>> {
         let rebooting = nodes.iter().filter(|view| PendingReboot::is_marked(&view.node.spec));
-        let planned: Vec<_> = rebooting.map(|view| Subject::of_node(&view.node)).collect();
+        let (ids, planned): (Vec<_>, Vec<_>) =
+            rebooting.map(|view| (view.node.id, Subject::of_node(&view.node))).unzip();
         // A finding that is only a warning joins no message early, unless it follows from an error.
         let observe =
             |source, subject: &'a Subject, finding: &'a Finding, cause: Option<&'a Subject>| {
                 let patience = if URGENT_CHECKS.contains(&finding.check) {
                     Patience::None
-                } else if planned.contains(cause.unwrap_or(subject)) {
+                } else if planned.contains(cause.unwrap_or(subject))
+                    // While a node is drained for its reboot, it has no error that could be the cause.
+                    || finding.cause.iter().any(|id| ids.contains(id))
+                {
                     Patience::Planned
                 } else {
                     Patience::Usual

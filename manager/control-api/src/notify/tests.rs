@@ -7,11 +7,12 @@ use http::{Request, Response};
 use parking_lot::Mutex;
 use seal::Plain;
 use store::Action;
+use types::container_spec::{Mount, MountKind};
 use types::finding::{Check, Finding};
 use types::host_check::HostCheck;
 use types::network::NetworkSpec;
 use types::network_check::NodeCheck;
-use types::node::NodeState;
+use types::node::{NodeState, NodeVolume};
 use types::reboot::{BootId, PendingReboot};
 use types::route::{FailingRoute, RequestFailure};
 use types::secret::ContentSpec;
@@ -309,6 +310,28 @@ async fn planned_reboot_is_only_announced_after_ten_minutes() {
     assert!(swarm.run(10).await.is_empty());
     let [message] = swarm.run(30).await.try_into().unwrap();
     assert!(message.starts_with(NODE_DOWN), "{message}");
+}
+
+#[tokio::test]
+async fn task_that_waits_for_a_rebooting_node_is_only_announced_after_ten_minutes() {
+    let mut swarm = Swarm::new().await;
+    let fixture = &swarm.fixture;
+    let mut node = Node::clone(fixture.store.state().node(node_id("n2")).unwrap());
+    PendingReboot::begin(&mut node.spec, &BootId::new("boot").unwrap());
+    fixture.commit(Action::Update(node.clone().into())).await;
+    let volume = NodeVolume { name: "data".to_owned(), ..NodeVolume::default() };
+    let mut description = node.description;
+    description.get_or_insert_default().volumes.push(volume);
+    fixture.commit(Action::NodeStatus { node: node.id, status: node.status, description }).await;
+    let db = fixture.add_service("db").await;
+    let mut task = Task { service_id: db.id, slot: 1, node_id: None, ..types::testing::task(1) };
+    let mount = Mount { kind: MountKind::Volume, source: "data".into(), ..Mount::default() };
+    Arc::make_mut(&mut task.spec).container.mounts.push(mount);
+    task.status.state = TaskState::Pending;
+    task.status.err = "waiting for volume data".to_owned();
+    fixture.insert(task).await;
+    assert_eq!(swarm.run(9).await, [""; 0]);
+    assert!(swarm.run(3).await.concat().contains("waiting for volume data"));
 }
 
 #[tokio::test]

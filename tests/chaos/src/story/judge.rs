@@ -113,6 +113,19 @@ pub(super) fn alarms(text: &str, allowed: &[String]) -> Vec<String> {
     messages
 }
 
+/// Like [`alarms`], for the receiver. A message about failing requests also names their cause, so the
+/// price of those includes the missing tasks of their service in the same message.
+pub(super) fn notifications(text: &str, allowed: &[String]) -> Vec<String> {
+    let of_message = |message: &str| {
+        let is_allowed = |line: &&str| allowed.iter().any(|part| line.contains(part));
+        let requests = message.lines().filter(is_allowed);
+        let services = requests.filter_map(|line| line.split_once(": requests: "));
+        let causes = services.map(|(service, _)| format!("{service}: tasks: "));
+        alarms(message, &Vec::from_iter(causes.chain(allowed.iter().cloned())))
+    };
+    text.split("Swarm forum:").flat_map(of_message).collect()
+}
+
 /// The first command in a message that a user can paste.
 pub(super) fn first_command(message: &str) -> Option<&str> {
     let mut quoted = message.split('`').skip(1).step_by(2);
@@ -175,6 +188,15 @@ mod tests {
         assert!(!is_true("forum_web.1  stop  n1\nforum_db.1  stop  n1", "web"));
         assert!(is_true("forum_web.1  stop  n1\nforum_db.1  stop  n1", "db"));
         assert!(!is_true("", "web"));
+    }
+
+    #[test]
+    fn allowed_requests_only_excuse_their_own_cause() {
+        let text = "Swarm forum:\nerror: web: tasks: a\nerror: db: tasks: b\nerror: web: requests: www\n\
+                    Swarm forum:\nerror: web: tasks: c";
+        let found = notifications(text, &["www".to_owned()]);
+        assert_eq!(found, ["error: db: tasks: b", "error: web: tasks: c"]);
+        assert_eq!(notifications(text, &[]).len(), 4);
     }
 
     #[test]

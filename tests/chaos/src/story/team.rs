@@ -384,7 +384,8 @@ impl<'a> Team<'a> {
         let mut allowed = self.price.finds.clone();
         allowed.extend(self.earlier_findings.iter().map(|(_, text)| text.clone()));
         let messages = self.look("messages")?;
-        let news = judge::alarms(messages.get(self.checked_messages..).unwrap_or(""), &allowed);
+        let news =
+            judge::notifications(messages.get(self.checked_messages..).unwrap_or(""), &allowed);
         self.checked_messages = messages.len();
         self.report(QUIET, news.iter().map(|text| format!("the receiver has {text}")));
 

@@ -3,7 +3,7 @@
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 
-use super::{RestoreKind, RestoreService};
+use super::RestoreService;
 use crate::risks::consent;
 use crate::{ControlApi, Error, key};
 
@@ -17,11 +17,13 @@ impl ControlApi {
         };
         let source = &origin.service;
         let is_own = *source == spec.name || source.starts_with(&format!("{stack}_"));
-        if is_own || request.kind == RestoreKind::Copy || state.masking_services(stack).is_empty() {
+        if is_own || state.masking_services(stack).is_empty() {
             return Ok(());
         }
-        let problem = format!("stack {stack} would serve the data of {source:.70} as it is");
-        let remedy = format!("use `swarmctl stack copy SOURCE {stack}`, which masks it");
+        let problem = format!("stack {stack} would get the data of {source:.70} as it is");
+        let other = state.service_by_name(source).and_then(|own| own.spec.labels.get(STACK_LABEL));
+        let other = other.map_or("SOURCE", String::as_str);
+        let remedy = format!("use `swarmctl stack copy {other} {stack}`, which masks it");
         let mut risks = [Risk::new(RiskKind::Unmasked, "", stack, problem, &remedy)];
         self.accepted.accept(&mut risks);
         consent::check(&risks)
@@ -30,7 +32,7 @@ impl ControlApi {
 
 #[cfg(test)]
 mod tests {
-    use types::backup::Origin;
+    use types::backup::{Origin, RestoreKind};
     use types::risk::RiskKinds;
     use types::service::ServiceMode;
     use types::service::labels::AFTER_COPY;
@@ -55,7 +57,7 @@ mod tests {
         for (source, key, kind, is_refused) in [
             ("shop_db", "staging_db", RestoreKind::Replace, true),
             ("shop_db", "staging_db", RestoreKind::SwitchedOff, true),
-            ("shop_db", "staging_db", RestoreKind::Copy, false),
+            ("shop_db", "staging_db", RestoreKind::Copy, true),
             ("staging_old", "staging_db", RestoreKind::Replace, false),
             ("renamed_db", "shop_db", RestoreKind::Replace, false),
         ] {
@@ -74,7 +76,11 @@ mod tests {
             // The other requests fail later, because the swarm has no backups.
             let api = fixture.api.clone().accepting(RiskKinds::default());
             let error = api.restore_service(request).await.unwrap_err().to_string();
-            assert_eq!(error.contains("as it is"), is_refused, "{source} to {key}: {error}");
+            assert_eq!(
+                error.contains("stack copy shop staging"),
+                is_refused,
+                "{source} to {key}: {error}"
+            );
             api.accepting("unmasked".parse().unwrap()).accept_origin(request).unwrap();
         }
     }

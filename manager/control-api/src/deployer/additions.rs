@@ -151,14 +151,14 @@ pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
 /// `shop_x_db` can also be a service of the stack `shop_x`.
 pub(super) fn backup_risk(state: &State, stack: &str, spec: &ServiceSpec) -> Option<Risk> {
     let name = &spec.name;
-    let is_ambiguous = name.strip_prefix(stack)?.matches('_').count() > 1;
+    let key = name.strip_prefix(stack)?.strip_prefix('_')?;
     let has_data = named_volumes(&spec.task)
         .any(|mount| !mount.read_only && !spec.leaves_unsaved(&mount.source));
     let would_be_saved = state.backups().is_some() && spec.mode.replicas().is_some() && has_data;
-    (is_ambiguous && would_be_saved).then(|| {
+    (key.contains('_') && would_be_saved).then(|| {
         let problem = format!("the volumes of service {name} would have no backup");
-        let remedy = "in a deployer's stack, write - instead of _ in the name of that service";
-        Risk::new(RiskKind::Unsaved, name, "backup", problem, remedy)
+        let remedy = format!("in a deployer's stack, rename {key} to {}", key.replace('_', "-"));
+        Risk::new(RiskKind::Unsaved, name, "backup", problem, &remedy)
     })
 }
 

@@ -42,7 +42,8 @@ pub fn undone_migrations(
         })
     };
     let migrations = stack.iter().filter(|other| other.is_migration() && other.id != restored.id);
-    migrations.filter_map(undone).collect()
+    // The job that masks copies only runs after `stack copy`. Backups have its result already.
+    migrations.filter(|other| !other.spec.masks_copies()).filter_map(undone).collect()
 }
 
 /// Whether a migration mounts a volume of a service, or depends on it directly or indirectly.
@@ -81,6 +82,8 @@ mod tests {
     use crate::container_spec::Mount;
     use crate::dependency::Dependency;
     use crate::deployment::{Deployment, Rollout};
+    use crate::service::ServiceMode;
+    use crate::service::labels::AFTER_COPY;
     use crate::testing;
 
     /// The migration has completed at second 20, and the snapshot is from second 10.
@@ -123,6 +126,12 @@ mod tests {
         }
     }
 
+    fn mask_copies(shop: &mut Shop) {
+        let spec = &mut shop.migrate.spec;
+        spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        spec.labels.insert(AFTER_COPY.to_owned(), "true".to_owned());
+    }
+
     fn use_a_proxy(shop: &mut Shop) {
         depend(&mut shop.migrate, "web");
         depend(&mut shop.web, "db");
@@ -135,7 +144,7 @@ mod tests {
     #[test]
     fn only_the_migrations_of_the_present_program_are_needed() {
         type Case = (&'static str, fn(&mut Shop), Option<bool>);
-        let cases: [Case; 10] = [
+        let cases: [Case; 11] = [
             ("a release that works", |_| {}, Some(true)),
             ("a shared volume", share_a_volume, Some(true)),
             ("an indirect dependency", use_a_proxy, Some(true)),
@@ -148,6 +157,7 @@ mod tests {
                 Some(false),
             ),
             ("no dependency", |shop| shop.migrate.spec.depends_on.clear(), Some(false)),
+            ("the job that masks copies", mask_copies, None),
             ("other data", |shop| depend(&mut shop.migrate, "web"), None),
             ("a run before the snapshot", |shop| shop.run.status.timestamp = Timestamp(1), None),
         ];

@@ -12,6 +12,14 @@ use harness::{Signal, wait_until};
 use super::*;
 
 const IDLE: &str = "sleep 100000";
+
+/// Deletes a volume behind the back of its node. `volume rm` would give up its data by name.
+fn lose_volume(node: &Node, name: &str) {
+    wait_until("the end of all containers", || Ok(node.container_pids()?.is_empty()));
+    node.stop_daemon(Signal::TERM).unwrap();
+    std::fs::remove_dir_all(node.state_dir().join("volumes").join(name)).unwrap();
+    node.start_daemon().unwrap();
+}
 const STATES: &str = "backup ls --format {{.Name}}={{.State}}";
 
 fn swarm(managers: usize, workers: usize) -> Option<(Lab, Storage)> {
@@ -138,13 +146,12 @@ fn restore_is_complete_or_has_no_effect() {
     let old_row = lab.node(1).state_dir().join("volumes").join(old).join("data/row");
     assert_eq!(std::fs::read_to_string(old_row).unwrap(), "three\n");
 
-    // A slot with a backup does not start on a new volume.
+    // A slot whose volume is lost does not start on a new one.
     back_up(manager);
     manager.run("service scale -q db=0");
-    lab.node(1).run("volume rm first");
-    wait_until("the report", || Ok(!manager.try_run("node inspect n2")?.contains("\"first\"")));
+    lose_volume(lab.node(1), "first");
     manager.run("service scale -d db=1");
-    manager.wait_task_error("db", "has a backup but is on no node");
+    manager.wait_task_error("db", "swarmctl service restore db");
     manager.run("service restore --lost");
     assert_eq!(shell(manager, "cat /first/row"), "one\n");
 }
@@ -157,7 +164,7 @@ fn no_change_of_services_or_repositories_starts_a_slot_empty() {
     std::fs::create_dir(&original).unwrap();
     let flags = storage.flags();
     manager.run(&format!("backup setup {} {flags}", original.display()));
-    let create = "--backup every=1h --volume own{{.Task.Slot}}:/own";
+    let create = "--backup every=1h --label swarm.writers=many --volume own{{.Task.Slot}}:/own";
     create_db(manager, create, IDLE);
     shell(manager, "echo saved > /first/row");
     manager.run("service scale -q db=2");
@@ -167,8 +174,9 @@ fn no_change_of_services_or_repositories_starts_a_slot_empty() {
     manager.run("service scale -q db=2");
 
     manager.run("service rm db");
-    wait_ok("the removal", || lab.node(1).try_run("volume rm first"));
-    wait_until("the report", || Ok(!manager.try_run("node inspect n2")?.contains("\"first\"")));
+    lose_volume(lab.node(1), "first");
+    wait_ok("the removal of the second slot's volume", || lab.node(1).try_run("volume rm own2"));
+    wait_until("the report", || Ok(!manager.try_run("node inspect n2")?.contains("\"own2\"")));
     create_db(manager, &format!("--detach {create}"), IDLE);
     manager.wait_task_error("db", "swarmctl service restore db");
     harness::run(Command::new("cp").arg("-a").args([&original, &copy])).unwrap();
@@ -250,9 +258,13 @@ fn failover_begins_after_the_lease_has_ended() {
     let other = lab.node(3 - old);
     lab.node(old).stop_daemon(Signal::KILL).unwrap();
     let start = Instant::now();
+    // The other node can have a container too, in which restic tests the restore.
+    let has_task = |node: &Node| -> anyhow::Result<bool> {
+        Ok(!node.pids_of("sleep")?.is_empty() || !node.pids_of("busybox")?.is_empty())
+    };
     wait_until("the end of the lease", || {
-        assert!(other.container_pids()?.is_empty(), "two copies run");
-        Ok(lab.node(old).container_pids()?.is_empty())
+        assert!(!has_task(other)?, "two copies run");
+        Ok(!has_task(lab.node(old))?)
     });
     assert!(start.elapsed() > Duration::from_secs(100), "the lease has ended early");
     wait_until("the failover", || {

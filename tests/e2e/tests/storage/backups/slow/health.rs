@@ -8,10 +8,11 @@ use super::*;
 fn saved_db() -> Option<(Lab, Storage)> {
     let lab = swarm_without_storage(1, 1)?;
     let storage = Storage::in_directory(&lab).unwrap()?;
-    storage.set_up(&lab).unwrap();
     let manager = lab.node(0);
     create_db(manager, "--update-monitor 0s", IDLE);
     shell(manager, "echo saved > /first/row; head -c 2000000 /dev/urandom > /first/table");
+    // The default schedule makes the first snapshot at once, so the data must be there already.
+    storage.set_up(&lab).unwrap();
     manager.run("service update -q --backup every=1h db");
     manager.wait_output("backup ls --format {{.Name}}={{.TestedAt}}", "db.1=2");
     Some((lab, storage))
@@ -82,6 +83,7 @@ fn backups_outlast_a_rollback_emptied_storage_a_slow_neighbor_and_a_stop() {
     manager.run(&format!("exec slow.1 {BUSYBOX} ln -s {BUSYBOX} /bin/sh"));
     let update = harness::words("service update -q --backup every=1h slow --backup-command");
     manager.ctl(&[update, vec!["touch /slow/begun; sleep 9999"]].concat()).unwrap();
+    manager.run("backup run -d slow");
     wait_ok("the command", || manager.try_run(&format!("exec slow.1 {BUSYBOX} ls /slow/begun")));
     shell(manager, "echo last > /first/row");
     manager.run("service scale -q db=0");

@@ -1,19 +1,38 @@
 //! Makes the gRPC streams from a container's node end with a status, also if the connection to that
-//! node fails or this daemon stops.
+//! node fails or this daemon stops. Only whole messages are passed on, because a client ignores the
+//! status of a stream that ends within one.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::Status;
 use tonic::body::Body;
 
+/// A message begins with a byte of flags, and its length in four bytes.
+const HEADER_BYTES: usize = 5;
+/// No node sends a larger message.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// The number of bytes at the start of `data` that are whole messages.
+fn whole_bytes(data: &[u8]) -> usize {
+    let mut rest = data;
+    while let Some(([_flags, length @ ..], tail)) = rest.split_first_chunk::<HEADER_BYTES>()
+        && let Some(next) = tail.get(u32::from_be_bytes(*length) as usize..)
+    {
+        rest = next;
+    }
+    data.len() - rest.len()
+}
+
 /// The body of a response. It holds a guard `G` until it is dropped, such as the record of an exec.
 pub(super) struct ResponseBody<G> {
     body: Body,
+    /// The start of a message whose end has not arrived.
+    partial: BytesMut,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Hostname of the node with the container, for the error message.
     hostname: String,
@@ -36,6 +55,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
         response.map(|body| {
             Body::new(Self {
                 body,
+                partial: BytesMut::new(),
                 stop: Box::pin(stop.cancelled_owned()),
                 hostname,
                 has_ended: false,
@@ -71,18 +91,22 @@ impl<G: Send + Unpin + 'static> HttpBody for ResponseBody<G> {
             let reason = "the daemon that provides the connection is stopping";
             return Poll::Ready(Some(Ok(self.end(reason))));
         }
-        let frame = match ready!(Pin::new(&mut self.body).poll_frame(context)) {
-            Some(Ok(frame)) => {
-                self.has_ended = frame.is_trailers();
-                frame
+        while self.partial.len() <= MESSAGE_BYTES_MAX
+            && let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context))
+        {
+            let Some(data) = frame.data_ref() else {
+                self.has_ended = true;
+                return Poll::Ready(Some(Ok(frame)));
+            };
+            self.partial.extend_from_slice(data);
+            let length = whole_bytes(&self.partial);
+            if length > 0 {
+                return Poll::Ready(Some(Ok(Frame::data(self.partial.split_to(length).freeze()))));
             }
-            // A complete response ends with trailers, so an end without them is a loss too.
-            Some(Err(_)) | None => {
-                let reason = format!("lost the connection to node {}", self.hostname);
-                self.end(&reason)
-            }
-        };
-        Poll::Ready(Some(Ok(frame)))
+        }
+        // A complete response ends with trailers, so an end without them is a loss too.
+        let reason = format!("lost the connection to node {}", self.hostname);
+        Poll::Ready(Some(Ok(self.end(&reason))))
     }
 }
 
@@ -91,6 +115,17 @@ mod tests {
     use http_body_util::{BodyExt as _, StreamBody};
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_whole_messages_are_passed_on() {
+        let frames = [&b"\0\0\0"[..], b"\0\x02a", b"b\0\0\0\0\0\0\0\0\0\x02c"]
+            .map(|data| Ok::<_, Status>(Frame::data(Bytes::from_static(data))));
+        let body = Body::new(StreamBody::new(futures::stream::iter(frames)));
+        let stop = CancellationToken::new();
+        let response = ResponseBody::wrap(http::Response::new(body), "n2".to_owned(), stop, ());
+        let received = response.into_body().collect().await.unwrap();
+        assert_eq!(received.to_bytes(), &b"\0\0\0\0\x02ab\0\0\0\0\0"[..]);
+    }
 
     #[tokio::test]
     async fn interrupted_responses_end_with_a_status() {

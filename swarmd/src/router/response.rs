@@ -95,6 +95,10 @@ impl<G: Send + Unpin + 'static> HttpBody for ResponseBody<G> {
             && let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context))
         {
             let Some(data) = frame.data_ref() else {
+                // The status of a stream that ends within a message must not count as a success.
+                if !self.partial.is_empty() {
+                    break;
+                }
                 self.has_ended = true;
                 return Poll::Ready(Some(Ok(frame)));
             };
@@ -129,9 +133,11 @@ mod tests {
 
     #[tokio::test]
     async fn interrupted_responses_end_with_a_status() {
-        let data = || Ok(Frame::data(Bytes::from_static(b"a")));
+        let data = || Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\x01a")));
+        let cut = Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\x02a")));
         let status_ok = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
         for (frames, is_stopped, expected_error) in [
+            (vec![cut, Ok(Frame::trailers(status_ok.clone()))], false, Some("lost the connection")),
             (vec![data(), Ok(Frame::trailers(status_ok))], false, None),
             (vec![data()], false, Some("lost the connection to node n2")),
             (vec![Err(Status::unknown("reset"))], false, Some("lost the connection")),

@@ -135,8 +135,6 @@ impl ControlApi {
             if let Some(old) = stored(&service.name) {
                 takeover.risks.extend(additions::memory_risk(old, &service.task));
                 takeover.warnings.extend(restart_warning(old));
-            } else {
-                takeover.risks.extend(additions::backup_risk(&state, &spec.name, service));
             }
             // Docker's clients would show this text instead of the settings, and write it back.
             service.spelling = Spelling::default();

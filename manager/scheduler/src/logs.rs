@@ -9,7 +9,6 @@ use types::backup::{
 };
 use types::constraint::all_match;
 use types::container_spec::{MountKind, clean_path};
-use types::deployer::WORKERS_ONLY;
 use types::node::{Availability, NodeState};
 use types::stack::STACK_LABEL;
 use types::volume_layout::starts_postgres;
@@ -115,9 +114,8 @@ pub(crate) fn advance(state: &State, record: &mut BackupRecord, now: Timestamp) 
 
 /// Prefers another node, and of those one on which the task may run. Nodes that fail take turns.
 pub(crate) fn select_receiver(state: &State, log: &mut LogRecord, task: &Task) {
-    let constraints = &task.spec.placement.constraints;
-    let avoids_managers = constraints.iter().any(|constraint| **constraint == *WORKERS_ONLY)
-        && task.spec.container.labels.contains_key(types::deployer::CONFINED_LABEL);
+    let avoids_managers =
+        state.service(task.service_id).is_some_and(|service| state.is_kept_off_managers(service));
     let platform = |node: &Node| node.description.as_ref().map(|own| own.platform.clone());
     let own_platform = task.node_id.and_then(|id| platform(state.node(id)?));
     let is_present = |node: &Node| Some(node.id) == log.receiver;
@@ -136,7 +134,7 @@ pub(crate) fn select_receiver(state: &State, log: &mut LogRecord, task: &Task) {
             Some(node.id) == task.node_id,
             !stays,
             has_had_turn,
-            !all_match(constraints, node),
+            !all_match(&task.spec.placement.constraints, node),
             node.id,
         )
     });

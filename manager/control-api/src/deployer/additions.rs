@@ -15,7 +15,7 @@ use types::deployer::{CONFINED_LABEL, Confinement, MANAGERS, WORKERS_ONLY};
 use types::risk::{Risk, RiskKind};
 use types::stack::STACK_LABEL;
 use types::volume::can_name;
-use types::{NodeRole, Service, ServiceSpec, TaskSpec};
+use types::{NodeRole, Service, TaskSpec};
 use volumes::{Volumes, named_volumes};
 
 /// The limit of each container for which a deployer sets none.
@@ -144,21 +144,6 @@ pub(super) fn memory_risk(stored: &Service, task: &TaskSpec) -> Option<Risk> {
         );
         let remedy = "set deploy.resources.limits.memory to what it needs";
         Risk::new(RiskKind::AddedLimit, name, "memory", problem, remedy)
-    })
-}
-
-/// The risk of a new service that the default schedule omits. Its repository would have its name, and
-/// `shop_x_db` can also be a service of the stack `shop_x`.
-pub(super) fn backup_risk(state: &State, stack: &str, spec: &ServiceSpec) -> Option<Risk> {
-    let name = &spec.name;
-    let key = name.strip_prefix(stack)?.strip_prefix('_')?;
-    let has_data = named_volumes(&spec.task)
-        .any(|mount| !mount.read_only && !spec.leaves_unsaved(&mount.source));
-    let would_be_saved = state.backups().is_some() && spec.mode.replicas().is_some() && has_data;
-    (key.contains('_') && would_be_saved).then(|| {
-        let problem = format!("the volumes of service {name} would have no backup");
-        let remedy = format!("in a deployer's stack, rename {key} to {}", key.replace('_', "-"));
-        Risk::new(RiskKind::Unsaved, name, "backup", problem, &remedy)
     })
 }
 

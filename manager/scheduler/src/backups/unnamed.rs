@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use store::State;
 use types::backup::BackupRecord;
-use types::deployer::CONFINED_LABEL;
-use types::service::labels::BACKUP;
+use types::risk::{Risk, RiskKind};
+use types::service::labels::{BACKUP, UNSAVED};
 use types::stack::STACK_LABEL;
 use types::stack::saving::{Storage, WrittenData};
 use types::{NodeId, Service, ServiceId, ServiceSpec};
@@ -34,10 +34,40 @@ fn written(state: &State, service: &Service) -> BTreeSet<(String, NodeId)> {
 
 /// A repository has the name of its service, and a deployer's `shop_x_db` could take over that of
 /// the stack `shop_x`.
-fn has_own_repository(spec: &ServiceSpec) -> bool {
-    let stack = spec.labels.get(STACK_LABEL).map_or("", String::as_str);
-    !spec.task.container.labels.contains_key(CONFINED_LABEL)
-        || spec.name.strip_prefix(stack).is_some_and(|rest| rest.matches('_').count() == 1)
+fn has_own_repository(state: &State, service: &Service) -> bool {
+    let stack = service.spec.labels.get(STACK_LABEL).map_or("", String::as_str);
+    service.spec.name.strip_prefix(stack).is_some_and(|rest| rest.matches('_').count() == 1)
+        || state.deployers_of(service).next().is_none()
+}
+
+/// The replicas of a service that leaves its schedule to the default.
+fn unlabeled_replicas(service: &Service) -> Option<u64> {
+    let is_unlabeled = !service.spec.labels.contains_key(BACKUP) && !service.is_migration();
+    service.spec.mode.replicas().filter(|_| is_unlabeled)
+}
+
+/// The risk of a write that adds replicas with data, if the default schedule would omit some.
+#[must_use]
+pub fn omission(after: &State, old: Option<&Service>, new: &Service) -> Option<Risk> {
+    let slots = |service: &Service| {
+        let spec = &service.spec;
+        let has_volume = saved_mounts(&spec.task)
+            .any(|mount| !mount.read_only && !spec.leaves_unsaved(&mount.source));
+        unlabeled_replicas(service).filter(|_| has_volume || !spec.saved_paths().is_empty())
+    };
+    let known = old.and_then(slots);
+    let all = after.services().filter_map(|service| slots(service));
+    let remedy = if !after.saves_all() || slots(new) <= known {
+        return None;
+    } else if known.is_none() && !has_own_repository(after, new) {
+        "in a stack with a deployer, write - instead of _ in the name of a service".to_owned()
+    } else if all.fold(0, u64::saturating_add) > SLOTS_MAX {
+        format!("the default covers {SLOTS_MAX} replicas, so add the label {BACKUP} or {UNSAVED}")
+    } else {
+        return None;
+    };
+    let problem = format!("the data of service {} could have no backup", new.spec.name);
+    Some(Risk::new(RiskKind::Unsaved, &new.spec.name, "backup", problem, &remedy))
 }
 
 /// The services without a label that get the default schedule. Of those that write the same data,
@@ -47,11 +77,8 @@ pub(crate) fn services_with_default(state: &State) -> BTreeSet<ServiceId> {
     let with_record: BTreeSet<ServiceId> =
         state.present_backup_records().filter_map(|record| record.subject.service).collect();
     let candidates = with_data().filter(|service| {
-        let spec = &service.spec;
-        !spec.labels.contains_key(BACKUP)
-            && spec.mode.replicas().is_some()
-            && !service.is_migration()
-            && has_own_repository(spec)
+        unlabeled_replicas(service).is_some()
+            && (with_record.contains(&service.id) || has_own_repository(state, service))
     });
     let mut candidates = Vec::from_iter(candidates.map(|own| (own, written(state, own))));
     candidates.sort_by_key(|(service, data)| {

@@ -3,6 +3,7 @@
 //! its service; `placed` also that of a node.
 
 mod applications;
+mod deployers;
 mod paths;
 mod restores;
 

@@ -1,5 +1,6 @@
 //! The backups of a deployer's data, and its return.
 
+use types::backup::Backups;
 use types::deployment::ReturnedVolume;
 
 use super::*;
@@ -27,9 +28,9 @@ async fn new_service_that_backups_would_omit_is_refused() {
     for (name, has_backups, is_refused) in
         [("shop_my_db", true, true), ("shop_my-db", true, false), ("shop_my_db", false, false)]
     {
-        let fixture = swarm().await;
+        let fixture = super::grants::swarm_with_clients("").await;
         let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
-        cluster.backups = has_backups.then(Default::default);
+        cluster.backups = has_backups.then(|| Backups { saves_all: true, ..Backups::default() });
         fixture.commit(Action::Update(cluster.into())).await;
         let api = deployer(&fixture, "").accepting(types::risk::RiskKinds::default());
         let mut spec = stack("shop");
@@ -37,7 +38,7 @@ async fn new_service_that_backups_would_omit_is_refused() {
         container(&mut spec).mounts = vec![volume("shop_data")];
         let deployed = deploy(&api, spec).await;
         if is_refused {
-            assert_refused(deployed, "would have no backup");
+            assert_refused(deployed, "could have no backup");
         } else {
             deployed.unwrap();
         }

@@ -6,7 +6,7 @@ use types::{ClientId, Cluster, Timestamp};
 use super::*;
 
 /// Stores the deployer `ci`, and the operator `laptop`.
-async fn swarm_with_clients(grants: &str) -> Fixture {
+pub(super) async fn swarm_with_clients(grants: &str) -> Fixture {
     let fixture = swarm().await;
     let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
     let confinement = deployer(&fixture, grants).confinement().cloned();

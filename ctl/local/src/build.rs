@@ -48,13 +48,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::exec::has_terminal;
+use crate::outgoing::PrivateFiles;
 use agents::SshAgents;
 use answers::{Answers, Selection};
 use context::BuildFiles;
 use exports::Exports;
 pub use flags::Build;
 pub use private::Consents;
-use private::Sieve;
 use progress::{Progress, ProgressMode};
 
 /// Capacity of the queues for messages to the node, and for its questions.
@@ -77,9 +77,9 @@ impl Build {
             output::note("warning: limits of CPUs and swap have no effect on builds");
         }
         let connection = host.connect().await?;
-        let sieve = Sieve::without_project(&self);
+        let private = PrivateFiles::of_contexts(self.local_contexts()).with_secrets(&self);
         let mut consents = Consents::default();
-        let outcome = Box::pin(self.build(&connection, &files, sieve, &mut consents)).await?;
+        let outcome = Box::pin(self.build(&connection, &files, private, &mut consents)).await?;
         // `--check` builds no image, so there is no result to report.
         if self.check { Ok(()) } else { self.report_result(&outcome.built) }
     }
@@ -94,12 +94,12 @@ impl Build {
         &self,
         connection: &Connection,
         files: &BuildFiles,
-        sieve: Sieve,
+        private: PrivateFiles,
         consents: &mut Consents,
     ) -> Result<Outcome, Error> {
         loop {
             let selection = Selection {
-                sieve: sieve.clone(),
+                private: private.clone(),
                 consents: consents.clone(),
                 ..Selection::default()
             };

@@ -24,9 +24,9 @@ use super::caches::CacheSource;
 use super::context::{self, Archive, BuildFiles, Listed, Source};
 use super::inputs::{Reading, Sent};
 use super::options::Secret;
-use super::private::{Consents, Sieve};
+use super::private::Consents;
 use super::{Build, send};
-use crate::outgoing::Verdict;
+use crate::outgoing::{PrivateFiles, Verdict};
 
 /// Maximum size of the files in a message. Larger messages do not stay in the processor's cache.
 const CONTENT_BYTES_MAX: usize = 120 << 10;
@@ -40,7 +40,7 @@ const ONLY_FILE: u32 = 0;
 /// The rules for the files that are listed, besides the paths that the node names.
 #[derive(Default)]
 pub(super) struct Selection {
-    pub(super) sieve: Sieve,
+    pub(super) private: PrivateFiles,
     pub(super) consents: Consents,
     /// The lines about private files, which would otherwise vanish among the progress.
     pub(super) notes: RefCell<BTreeSet<String>>,
@@ -60,7 +60,7 @@ impl Selection {
     ) -> Result<(), String> {
         let mut notes = self.notes.borrow_mut();
         let mut questions = self.questions.borrow_mut();
-        for verdict in self.sieve.sift(directory, paths, listed) {
+        for verdict in self.private.sift(directory, paths, listed) {
             match verdict {
                 Verdict::Warn(warning) => notes.extend([format!("warning: {warning}")]),
                 Verdict::Omit(line) => notes.extend([line]),

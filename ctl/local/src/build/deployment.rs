@@ -15,8 +15,9 @@ use types::stack::builds::{BaseImage, BuildRecord};
 
 use super::credentials::possible_images;
 use super::inputs::Inputs;
-use super::private::{Consents, Sieve};
+use super::private::Consents;
 use super::project::{BuiltServices, WarnsOf, build, needs_build_or_warns, prepare};
+use crate::outgoing::PrivateFiles;
 
 /// The result for the image of a service with a section `build`.
 #[derive(Clone, Debug)]
@@ -167,7 +168,7 @@ impl<'a> Builds<'a> {
         let other_tags = build.tag.iter().filter(|tag| *tag != service.image());
         let contexts = &service.build.as_ref()?.services;
         let outer = (self.written(service), Vec::from_iter(other_tags), contexts, of_bases);
-        Inputs::of(&build, &files, Sieve::of(self.project, &build), &outer)
+        Inputs::of(&build, &files, PrivateFiles::of(self.project).with_secrets(&build), &outer)
     }
 
     fn is_forced(&self, service: &Service) -> bool {

@@ -20,7 +20,7 @@ use serde_json::json;
 use super::Build;
 use super::answers::{Directories, directories, open};
 use super::context::{self, BuildFiles, DIRECTORY, Listed, Source, TYPE_MASK};
-use super::private::Sieve;
+use crate::outgoing::PrivateFiles;
 
 const GROUP_WRITE: u32 = 0o020;
 const GIT: &str = ".git";
@@ -49,7 +49,7 @@ pub(super) type Sent = (Reading, Arc<Listed>);
 pub(super) struct Inputs {
     options: Digest,
     directories: Directories,
-    sieve: Sieve,
+    private: PrivateFiles,
 }
 
 impl Inputs {
@@ -58,7 +58,7 @@ impl Inputs {
     pub(super) fn of(
         build: &Build,
         files: &BuildFiles,
-        sieve: Sieve,
+        private: PrivateFiles,
         outer: &impl Serialize,
     ) -> Option<Self> {
         let mut named = Start::default();
@@ -78,7 +78,7 @@ impl Inputs {
             outer,
         ]);
         let directories = directories(files, build).ok()?;
-        Some(Self { options: Digest::of(options.to_string().as_bytes()), directories, sieve })
+        Some(Self { options: Digest::of(options.to_string().as_bytes()), directories, private })
     }
 
     /// Whether a record with this digest and these paths has the present inputs. A file that cannot
@@ -112,7 +112,7 @@ impl Inputs {
         let sources = Vec::from_iter(read);
         let mut listed = context::list(directory, ignore)?;
         listed.narrow(&sources);
-        self.sieve.sift(directory, &sources, &mut listed);
+        self.private.sift(directory, &sources, &mut listed);
         Ok((directory, listed))
     }
 
@@ -211,7 +211,7 @@ mod tests {
     fn inputs(dir: &TempDir, flags: &str) -> Option<Inputs> {
         let arguments = flags.split_whitespace().chain(dir.path().to_str());
         let build = Flags::try_parse_from(arguments).unwrap().build;
-        Inputs::of(&build, &build.files().unwrap(), Sieve::default(), &"web")
+        Inputs::of(&build, &build.files().unwrap(), PrivateFiles::default(), &"web")
     }
 
     fn send(inputs: &Inputs, path: &str) -> [Sent; 1] {

@@ -18,26 +18,12 @@ use types::stack::fingerprint;
 use super::context::Listed;
 use crate::outgoing::{Carrier, Outgoing, Private, PrivateFiles, Verdict, decide};
 
-/// The rules for the private files of one build.
-#[derive(Clone, Default)]
-pub(super) struct Sieve {
-    pub(super) files: PrivateFiles,
-}
-
-impl Sieve {
-    /// The rules for a build of a project, with the files of the build's own secrets.
-    pub(super) fn of(project: &compose::Project, build: &super::Build) -> Self {
-        Self { files: PrivateFiles::of(project) }.with(build)
-    }
-
-    pub(super) fn without_project(build: &super::Build) -> Self {
-        Self { files: PrivateFiles::of_contexts(build.local_contexts()) }.with(build)
-    }
-
-    fn with(mut self, build: &super::Build) -> Self {
+impl PrivateFiles {
+    /// Adds the files of a build's own secrets.
+    pub(super) fn with_secrets(mut self, build: &super::Build) -> Self {
         for secret in &build.secret {
             if let Some(path) = secret.file() {
-                self.files.add(path, Private::Secret(secret.id.clone()));
+                self.add(path, Private::Secret(secret.id.clone()));
             }
         }
         self
@@ -51,7 +37,7 @@ impl Sieve {
         paths: &[ReadPath],
         listed: &mut Listed,
     ) -> Vec<Verdict> {
-        let inodes: BTreeSet<u64> = self.files.ids().map(|(_device, inode)| inode).collect();
+        let inodes: BTreeSet<u64> = self.ids().map(|(_device, inode)| inode).collect();
         let mut verdicts = vec![];
         let mut omitted = vec![];
         for file in listed.files.iter().filter(|file| inodes.contains(&file.inode)) {
@@ -60,7 +46,7 @@ impl Sieve {
             let verdict = decide(Outgoing {
                 name: &file.path,
                 carrier,
-                private: self.files.at(&directory.join(&file.path)),
+                private: self.at(&directory.join(&file.path)),
                 is_outside: false,
                 is_deployed: false,
             });
@@ -138,7 +124,7 @@ mod tests {
             let paths = [ReadPath::of_mount(source)];
             let mut listed = context::list(dir.path(), &Ignore::default()).unwrap();
             listed.narrow(&paths);
-            Sieve { files: files.clone() }.sift(dir.path(), &paths, &mut listed);
+            files.sift(dir.path(), &paths, &mut listed);
             let sent = Vec::from_iter(listed.files.into_iter().map(|file| file.path));
             assert_eq!(sent.join(" "), expected, "{source}");
         }

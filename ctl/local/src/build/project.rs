@@ -12,10 +12,10 @@ use types::stack::Rules;
 
 use super::context::{BuildFiles, default_dockerfile};
 use super::options::Secret;
-use super::private::{Consents, Sieve};
+use super::private::Consents;
 use super::{Build, Outcome};
 use crate::container::new::{Image, PullPolicy};
-use crate::outgoing::{Verdict, decide_about_context, decide_about_secret};
+use crate::outgoing::{PrivateFiles, Verdict, decide_about_context, decide_about_secret};
 
 // Parses the section `build` of a service as the command line of `swarmctl build`.
 #[derive(Parser)]
@@ -110,7 +110,14 @@ async fn build_one(
         consents.obtain(connection, questions.collect()).await?;
     }
     output::note(format_args!("Building {}", service.image()));
-    Box::pin(build.build(connection, &files, Sieve::of(project, &build), consents)).await.map(Some)
+    Box::pin(build.build(
+        connection,
+        &files,
+        PrivateFiles::of(project).with_secrets(&build),
+        consents,
+    ))
+    .await
+    .map(Some)
 }
 
 /// Turns the section `build` of a service into a command, and reads its Dockerfile.

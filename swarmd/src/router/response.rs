@@ -12,16 +12,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::Status;
 use tonic::body::Body;
 
-/// A message begins with a byte of flags, and its length in four bytes.
-const HEADER_BYTES: usize = 5;
-/// No node sends a larger message.
-const MESSAGE_BYTES_MAX: usize = 256 << 20;
+use super::first_message::{HEADER_BYTES, message_length};
+
+/// The largest responses are lists of containers, for which Docker's API has the same limit.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// The number of bytes at the start of `data` that are whole messages.
 fn whole_bytes(data: &[u8]) -> usize {
     let mut rest = data;
-    while let Some(([_flags, length @ ..], tail)) = rest.split_first_chunk::<HEADER_BYTES>()
-        && let Some(next) = tail.get(u32::from_be_bytes(*length) as usize..)
+    while let Some(next) = message_length(rest).and_then(|length| rest.get(HEADER_BYTES + length..))
     {
         rest = next;
     }
@@ -102,6 +101,9 @@ impl<G: Send + Unpin + 'static> HttpBody for ResponseBody<G> {
                 self.has_ended = true;
                 return Poll::Ready(Some(Ok(frame)));
             };
+            if self.partial.is_empty() && whole_bytes(data) == data.len() {
+                return Poll::Ready(Some(Ok(frame)));
+            }
             self.partial.extend_from_slice(data);
             let length = whole_bytes(&self.partial);
             if length > 0 {

@@ -257,7 +257,8 @@ mod slow {
         }
         let manager = lab.node(0);
         manager.run("run --rm -v data:/data built touch /data/file");
-        manager.run(&format!("{CREATE} db -v data:/data {SLEEP}"));
+        // After so many changes, the node's report that the writer has ended waits for its turn.
+        wait_ok("the service", || manager.try_run(&format!("{CREATE} db -v data:/data {SLEEP}")));
         for target in ["n2", "n1"] {
             manager.run(&format!("volume move data --to {target}"));
             manager.wait_output("exec db /bin/busybox ls /data", "file");

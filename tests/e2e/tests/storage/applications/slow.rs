@@ -33,7 +33,8 @@ fn create_services(lab: &Lab) {
     create("redis", &format!("--publish {REDIS_PORT}:{REDIS_PORT} --constraint node.role==worker"));
     let with_password = "--secret database-password --constraint node.role==worker";
     let password_file = "POSTGRES_PASSWORD_FILE=/run/secrets/database-password";
-    create("postgres", &format!("{with_password} --env {password_file}"));
+    // The tasks will move to a new node without their data.
+    create("postgres", &format!("{with_password} --env {password_file} --accept unkept-data"));
     create("visits", &format!("{with_password} --replicas 2"));
     create("nginx", &format!("--publish {NGINX_PORT}:80 --mode global"));
 }
@@ -106,7 +107,8 @@ fn applications_of_private_registry_move_to_new_node() {
     lab.join(new_node, "worker").unwrap();
     let constraint = format!("node.hostname=={}", lab.node(new_node).name());
     for name in APPLICATIONS {
-        lab.node(0).run(&format!("service update --detach --constraint-add {constraint} {name}"));
+        let update = "service update --detach --accept unkept-data,left-data";
+        lab.node(0).run(&format!("{update} --constraint-add {constraint} {name}"));
     }
     wait_moved(&lab, lab.node(new_node));
     use_applications(&lab, lab.node(new_node));

@@ -48,15 +48,15 @@ pub struct FileStore {
 }
 
 impl FileStore {
-    /// The directory that containers mount; `None` before the first [`Self::start`].
-    pub fn mounted(&self) -> io::Result<Option<PathBuf>> {
-        let Some(state) = optional(state_in(&self.volume))? else { return Ok(None) };
+    /// The directory in a volume that containers mount; `None` before the first [`Self::start`].
+    pub fn mounted(volume: &Path) -> io::Result<Option<PathBuf>> {
+        let Some(state) = optional(state_in(volume))? else { return Ok(None) };
         if state.metadata(READY)?.is_none() {
             return Ok(None);
         }
         // This fails for a link, which would let a container mount any directory of the node.
-        let files = optional(Dir::open(&self.volume)?.child(FILES.as_bytes()))?;
-        Ok(files.map(|_| self.volume.join(FILES)))
+        let files = optional(Dir::open(volume)?.child(FILES.as_bytes()))?;
+        Ok(files.map(|_| volume.join(FILES)))
     }
 
     /// Whether containers have neither added nor changed a file, so that the volume has no data.
@@ -71,7 +71,7 @@ impl FileStore {
     /// The files that containers see, or will see. `None` if there are none yet.
     fn top(&self) -> io::Result<Option<Dir>> {
         let Some(volume) = optional(Dir::open(&self.volume))? else { return Ok(None) };
-        if self.mounted()?.is_some() {
+        if Self::mounted(&self.volume)?.is_some() {
             return volume.child(FILES.as_bytes()).map(Some);
         }
         let is_imported = !imported_names(&volume)?.is_empty();
@@ -81,7 +81,7 @@ impl FileStore {
     /// An imported archive has no history. Until its first task, the offered files that it has
     /// therefore count as received.
     fn adopt(&self, top: &Dir, record: &mut Record, offer: &Offer) -> io::Result<()> {
-        if self.mounted()?.is_some() {
+        if Self::mounted(&self.volume)?.is_some() {
             return Ok(());
         }
         plan::adopt(top, record, &offer.listing)

@@ -419,7 +419,7 @@ fn links_and_special_files_lead_nowhere() {
     world.remove("node/files");
     symlink(world.at("outside"), world.at("node/files")).unwrap();
     assert!(world.start(0, &second).is_err());
-    assert!(world.store.mounted().is_err());
+    assert!(FileStore::mounted(&world.store.volume).is_err());
 }
 
 #[test]

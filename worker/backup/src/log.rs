@@ -150,13 +150,18 @@ impl Log {
         let of_image = spec.env.iter().find_map(|entry| entry.strip_prefix("PGDATA="));
         let own = Some(database.directory.as_str()).filter(|own| !own.is_empty());
         let directory = own.or(of_image).unwrap_or_default().to_owned();
-        let mounts =
-            database.mounts.iter().filter_map(|(target, name)| Some((target, restored.get(name)?)));
-        spec.mounts.extend(mounts.clone().map(|(target, path)| bind(path, target, Access::Write)));
-        let on_node = mounts.rev().find_map(|(target, path)| {
-            Some(path.join(Path::new(&directory).strip_prefix(target).ok()?))
-        });
-        let data = on_node.ok_or_else(|| Error::NoDirectory(directory.clone()))?;
+        let mut data = None;
+        for (target, name) in &database.mounts {
+            let Some(whole) = restored.get(name).cloned() else { continue };
+            let path = volume::project_dir(name, whole.clone()).await?.unwrap_or(whole);
+            spec.mounts.push(bind(&path, target, Access::Write));
+            data = Path::new(&directory)
+                .strip_prefix(target)
+                .map(|rest| path.join(rest))
+                .ok()
+                .or(data);
+        }
+        let data = data.ok_or_else(|| Error::NoDirectory(directory.clone()))?;
 
         let guard = tools.guard().await?;
         let users = guard.files_dir().join("passwd");

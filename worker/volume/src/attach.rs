@@ -241,10 +241,10 @@ impl VolumeStore {
             let data = local::volume_data(&volume.name, &volume.options).await?;
             return Ok(request.mount(data, &volume.options, copy));
         }
-        if let Some(dir) = self.project_dir(&volume.name).await? {
+        let data = self.shared.directory.data(&volume);
+        if let Some(dir) = crate::project_dir(&volume.name, data.clone()).await? {
             return Ok(request.mount(VolumeData::Directory(dir), &Labels::new(), copy));
         }
-        let data = self.shared.directory.data(&volume);
         if !options.subpath.is_empty() {
             // No `begin_copy`: after a crash, it would discard files outside the subpath too.
             return Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy));

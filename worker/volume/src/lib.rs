@@ -58,6 +58,7 @@ pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use paths::{PathOutcome, StagedPaths};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
+pub use project::project_dir;
 pub use project_files::{Comparison, Error as ProjectFilesError, Owner};
 pub use saving::TrashCopy;
 pub use shadow::Shadow;

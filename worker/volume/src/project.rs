@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use files::failed_to;
-use project_files::{Comparison, Delivery, FilePath, Mounter, Offer, Owner, Version};
+use project_files::{Comparison, Delivery, FilePath, FileStore, Mounter, Offer, Owner, Version};
 use runtime::volume::{VolumeData, VolumeMount};
 use types::container_spec::{Capability, ContainerSpec};
 use types::deployer::Confinement;
@@ -175,14 +175,14 @@ impl VolumeStore {
     fn may_run(&self, task: TaskId) -> bool {
         self.shared.lock().users.get(&task).is_some_and(|user| user.activity != Activity::Idle)
     }
+}
 
-    /// The directory that all containers mount, if the volume holds a path of a project.
-    pub(crate) async fn project_dir(&self, name: &str) -> Result<Option<PathBuf>, Error> {
-        if stack_of(name).is_none() {
-            return Ok(None);
-        }
-        let store = self.shared.directory.file_store(name);
-        let find = move || store.mounted().map_err(failed_to("open", &store.volume));
-        Ok(background::blocking(find).await?)
+/// The directory that containers mount, if the volume `name` holds a path of a project. `data` has
+/// the content of that volume, or a copy of it.
+pub async fn project_dir(name: &str, data: PathBuf) -> Result<Option<PathBuf>, Error> {
+    if stack_of(name).is_none() {
+        return Ok(None);
     }
+    let find = move || FileStore::mounted(&data).map_err(failed_to("open", &data));
+    Ok(background::blocking(find).await?)
 }

@@ -129,7 +129,7 @@ pub(crate) fn select_receiver(state: &State, log: &mut LogRecord, task: &Task) {
     });
     let best = candidates.min_by_key(|node| {
         let stays = is_present(node) && !log.report.is_unfit;
-        let has_had_turn = Some(node.id) <= log.receiver;
+        let has_had_turn = log.report.is_unfit && Some(node.id) <= log.receiver;
         (
             Some(node.id) == task.node_id,
             !stays,

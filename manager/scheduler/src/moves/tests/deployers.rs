@@ -1,4 +1,4 @@
-//! The services that the default schedule omits, and the receivers of a deployer's log.
+//! The services that the default schedule omits, and the nodes that must not receive a log.
 
 use types::access::{Client, ClientRole};
 use types::backup::{BackupRecord, Backups, LogRecord};
@@ -80,6 +80,21 @@ fn replicas_beyond_the_default_schedule_are_a_risk() {
         let risk = omission(&world.state, Some(&old), world.first_service());
         assert_eq!(risk.is_some(), is_risk, "{from} to {to} with {label:?}");
     }
+}
+
+#[test]
+fn lost_receiver_is_followed_by_a_node_that_meets_the_constraints() {
+    let mut world = World::new();
+    let mut task = world.task(1).clone();
+    Arc::make_mut(&mut task.spec).placement.constraints.push(WORKERS_ONLY.into());
+    world.apply([4, 5].map(|number| Action::Create(node(number).into())).into());
+    for number in [2, 5] {
+        world.edit_node(number, |node| node.role = NodeRole::Manager);
+    }
+    world.edit_node(4, |node| node.status.state = NodeState::Down);
+    let mut log = LogRecord { receiver: Some(NodeId::from_number(4)), ..LogRecord::default() };
+    select_receiver(&world.state, &mut log, &task);
+    assert_eq!(log.receiver, Some(NodeId::from_number(3)));
 }
 
 #[test]

@@ -13,6 +13,9 @@ const SAMPLES: [&str; 5] = ["shop", "edge", "monitor", "batch", "base+production
 /// The images that the samples name, each as `example/NAME:1`.
 const IMAGES: [&str; 8] =
     ["agent", "app", "cart", "collector", "postgres", "proxy", "redis", "web"];
+/// The four replicas of `production` share a volume, which the managers would otherwise refuse.
+const SEVERAL_WRITERS: &str =
+    "{version: '3.8', services: {api: {deploy: {labels: {swarm.writers: many}}}}}";
 
 fn samples_dir() -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ctl/compose/tests/samples");
@@ -35,7 +38,12 @@ fn docker_stack_deploys_the_samples() {
     docker.sh(external).unwrap();
     let dir = samples_dir();
     for sample in SAMPLES {
-        let file_flags: Vec<_> = sample.split('+').map(|name| format!("-c {name}.yml")).collect();
+        let mut file_flags = Vec::from_iter(sample.split('+').map(|name| format!("-c {name}.yml")));
+        if sample == "base+production" {
+            let writers = lab.dir().join("writers.yml");
+            std::fs::write(&writers, SEVERAL_WRITERS).unwrap();
+            file_flags.push(format!("-c {}", writers.display()));
+        }
         let files = file_flags.join(" ");
         // The specs in `expected` were recorded with these variables.
         let variables = "TAG=7 MODE=production";

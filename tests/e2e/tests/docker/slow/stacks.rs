@@ -13,9 +13,9 @@ const SAMPLES: [&str; 5] = ["shop", "edge", "monitor", "batch", "base+production
 /// The images that the samples name, each as `example/NAME:1`.
 const IMAGES: [&str; 8] =
     ["agent", "app", "cart", "collector", "postgres", "proxy", "redis", "web"];
-/// The four replicas of `production` share a volume, which the managers would otherwise refuse.
-const SEVERAL_WRITERS: &str =
-    "{version: '3.8', services: {api: {deploy: {labels: {swarm.writers: many}}}}}";
+/// The replicas of `production` share a volume, and it is not that of the earlier samples.
+const CONSENT: &str = "version: '3.8'
+services: {api: {deploy: {labels: {swarm.accept: 'second-writer,left-data'}}}}";
 
 fn samples_dir() -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ctl/compose/tests/samples");
@@ -40,9 +40,9 @@ fn docker_stack_deploys_the_samples() {
     for sample in SAMPLES {
         let mut file_flags = Vec::from_iter(sample.split('+').map(|name| format!("-c {name}.yml")));
         if sample == "base+production" {
-            let writers = lab.dir().join("writers.yml");
-            std::fs::write(&writers, SEVERAL_WRITERS).unwrap();
-            file_flags.push(format!("-c {}", writers.display()));
+            let consent = lab.dir().join("consent.yml");
+            std::fs::write(&consent, CONSENT).unwrap();
+            file_flags.push(format!("-c {}", consent.display()));
         }
         let files = file_flags.join(" ");
         // The specs in `expected` were recorded with these variables.

@@ -30,10 +30,11 @@ fn create_services(lab: &Lab) {
         let image = format!("{HOST}/{name}:1");
         lab.node(0).run(&format!("service create -d --network back --name {name} {flags} {image}"));
     };
-    create("redis", &format!("--publish {REDIS_PORT}:{REDIS_PORT} --constraint node.role==worker"));
+    // Both databases will move to a new node without their data.
+    let cache = "--constraint node.role==worker --label swarm.disposable=/data";
+    create("redis", &format!("--publish {REDIS_PORT}:{REDIS_PORT} {cache}"));
     let with_password = "--secret database-password --constraint node.role==worker";
     let password_file = "POSTGRES_PASSWORD_FILE=/run/secrets/database-password";
-    // The tasks will move to a new node without their data.
     create("postgres", &format!("{with_password} --env {password_file} --accept unkept-data"));
     create("visits", &format!("{with_password} --replicas 2"));
     create("nginx", &format!("--publish {NGINX_PORT}:80 --mode global"));
@@ -107,7 +108,7 @@ fn applications_of_private_registry_move_to_new_node() {
     lab.join(new_node, "worker").unwrap();
     let constraint = format!("node.hostname=={}", lab.node(new_node).name());
     for name in APPLICATIONS {
-        let update = "service update --detach --accept unkept-data,left-data";
+        let update = "service update --detach --accept unkept-data";
         lab.node(0).run(&format!("{update} --constraint-add {constraint} {name}"));
     }
     wait_moved(&lab, lab.node(new_node));

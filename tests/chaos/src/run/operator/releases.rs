@@ -21,6 +21,8 @@ const ROUTE_LABEL: &str = "swarm.route";
 const CANDIDATE: &str = "ROLE=Candidate";
 /// The host of a temporary route without TLS.
 const PLAIN_HOST: &str = "plain.example.com";
+/// That route also leads to the pages that another route protects, which needs consent.
+const PLAIN_OPTIONS: &str = "port=8080,tls=off --accept unprotected";
 /// The time after which a client gives up on a version that hangs.
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The requests in each attempt to cause a rollback. A few attempts yield enough errors for it.
@@ -90,7 +92,7 @@ impl Operator<'_> {
         let update = format!(
             "update --env-add {CANDIDATE} --env-add BAD=hanging --update-steps 0% \
              --update-match header:X-Try=1 --update-max-error-rate 2% \
-             --route-add {PLAIN_HOST},port=8080,tls=off"
+             --route-add {PLAIN_HOST},{PLAIN_OPTIONS}"
         );
         self.ctl_web(order, &update)?;
         let proxy = SocketAddr::new(cluster.addresses[order.manager], 80);
@@ -115,7 +117,7 @@ impl Operator<'_> {
         let cluster = self.cluster;
         let manager = order.manager;
         self.needs_web_cleanup = true;
-        self.ctl_web(order, &format!("update --route-add {PLAIN_HOST},port=8080,tls=off"))?;
+        self.ctl_web(order, &format!("update --route-add {PLAIN_HOST},{PLAIN_OPTIONS}"))?;
         self.ctl_web(order, &format!("update --env-add {CANDIDATE} --update-steps 0%"))?;
         self.ctl_web(order, &format!("update --route-rm {PLAIN_HOST}"))?;
         application::write_secret(cluster, &format!("trial-{}", cluster.history().work.len()))?;

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the archive of swarm with a compiler from the packages of Debian 13. On other distributions, it does
+# Builds the archive of swarm with the rustup and the C compiler of Debian 13. On other distributions, it does
 # that in a container. Vagrant and Lima run this script in one of their machines. Debian 12 on Arm could not
 # link static programs for x86-64, because its libc6-dev-amd64-cross names two libraries that it lacks.
 set -eu
@@ -41,7 +41,7 @@ apt_install() {
         sh "$work/deploy/apt-get.sh" -qq install --no-install-recommends "$@" > /dev/null
 }
 
-# Runs this script in a container with Debian 13. The Rust of other distributions can be too old.
+# Runs this script in a container with Debian 13. Other distributions can lack its packages.
 build_in_container() {
     say "building in a container with Debian 13"
     if command -v podman > /dev/null; then
@@ -99,15 +99,19 @@ if ! grep -qx VERSION_CODENAME=trixie /etc/os-release; then
     exit
 fi
 say "building swarm on $jobs of $(nproc) cores: about $(($# * (MINUTES / jobs + LAST_MINUTES))) minutes"
-# The packages with -web have the current Rust, for Debian's browsers.
-apt_install rustc-web cargo-web gcc libc6-dev binutils ca-certificates git ||
-    die "failed to install Rust from Debian 13: correct the above, or set SWARM_ARCHIVE"
+apt_install rustup gcc libc6-dev binutils ca-certificates git ||
+    die "failed to install the packages of Debian 13: correct the above, or set SWARM_ARCHIVE"
 (
     cd "$work"
+    # Debian's own Rust is older than the one that the sources need.
+    RUSTUP_TOOLCHAIN=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+    export RUSTUP_TOOLCHAIN RUSTUP_HOME="$work/rustup" CARGO_HOME="$work/cargo"
+    rustup toolchain install --profile minimal --no-self-update "$RUSTUP_TOOLCHAIN" >&2 ||
+        die "failed to download Rust $RUSTUP_TOOLCHAIN: correct the above, or set SWARM_ARCHIVE"
     # xtask first tries the tools of all architectures, and writes each archive as soon as it is built.
     # The time of the files comes from the last commit, if there is one.
     time=$(git log -1 --format=%ct 2> /dev/null || date +%s)
-    SOURCE_DATE_EPOCH=$time CARGO_HOME=$work/cargo CARGO_BUILD_JOBS=$jobs \
+    SOURCE_DATE_EPOCH=$time CARGO_BUILD_JOBS=$jobs \
         cargo run --quiet --locked --package xtask -- dist --archive --output="$directory" "$@" > /dev/null
 )
 say "built $(cd "$directory" && echo swarmd-*.tar.gz)"

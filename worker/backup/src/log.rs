@@ -155,11 +155,9 @@ impl Log {
             let Some(whole) = restored.get(name).cloned() else { continue };
             let path = volume::project_dir(name, whole.clone()).await?.unwrap_or(whole);
             spec.mounts.push(bind(&path, target, Access::Write));
-            data = Path::new(&directory)
-                .strip_prefix(target)
-                .map(|rest| path.join(rest))
-                .ok()
-                .or(data);
+            if let Ok(rest) = Path::new(&directory).strip_prefix(target) {
+                data = Some(path.join(rest));
+            }
         }
         let data = data.ok_or_else(|| Error::NoDirectory(directory.clone()))?;
 

@@ -110,14 +110,8 @@ async fn build_one(
         consents.obtain(connection, questions.collect()).await?;
     }
     output::note(format_args!("Building {}", service.image()));
-    Box::pin(build.build(
-        connection,
-        &files,
-        PrivateFiles::of(project).with_secrets(&build),
-        consents,
-    ))
-    .await
-    .map(Some)
+    let private = PrivateFiles::of(project).with_secrets(&build);
+    Box::pin(build.build(connection, &files, private, consents)).await.map(Some)
 }
 
 /// Turns the section `build` of a service into a command, and reads its Dockerfile.

@@ -49,6 +49,9 @@ fn unlabeled_replicas(service: &Service) -> Option<u64> {
 /// The risk of a write that adds replicas with data, if the default schedule would omit some.
 #[must_use]
 pub fn omission(after: &State, old: Option<&Service>, new: &Service) -> Option<Risk> {
+    if !after.saves_all() {
+        return None;
+    }
     let slots = |service: &Service| {
         let spec = &service.spec;
         let has_volume = saved_mounts(&spec.task)
@@ -57,7 +60,7 @@ pub fn omission(after: &State, old: Option<&Service>, new: &Service) -> Option<R
     };
     let known = old.and_then(slots);
     let all = after.services().filter_map(|service| slots(service));
-    let remedy = if !after.saves_all() || slots(new) <= known {
+    let remedy = if slots(new) <= known {
         return None;
     } else if known.is_none() && !has_own_repository(after, new) {
         "in a stack with a deployer, write - instead of _ in the name of a service".to_owned()

@@ -192,11 +192,8 @@ impl Directory {
     pub(crate) fn begin_copy(&self, volume: &Volume, is_unused: bool) -> Result<bool, FileError> {
         let data = self.data(volume);
         let marker = self.copy_marker(volume);
-        let is_interrupted = std::fs::read(&marker).is_ok_and(|text| text != USED);
-        if is_interrupted && is_unused {
-            self.discard(&data)?;
-            create_data_dir(&data).map_err(failed_to("create", &data))?;
-            self.delete_discarded();
+        if is_unused {
+            self.discard_partial_copy(volume)?;
         }
         let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
         if entries.next().is_some() {
@@ -205,6 +202,17 @@ impl Directory {
         let content = if is_unused { b"" } else { USED };
         files::replace(&marker, content).map_err(failed_to("write", &marker))?;
         Ok(true)
+    }
+
+    /// Empties a volume whose copy was interrupted, unless a program may have written to it.
+    pub(crate) fn discard_partial_copy(&self, volume: &Volume) -> Result<(), FileError> {
+        if std::fs::read(self.copy_marker(volume)).is_ok_and(|text| text != USED) {
+            let data = self.data(volume);
+            self.discard(&data)?;
+            create_data_dir(&data).map_err(failed_to("create", &data))?;
+            self.delete_discarded();
+        }
+        Ok(())
     }
 
     /// Makes copied files durable, and only then declares them complete.

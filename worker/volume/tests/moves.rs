@@ -30,12 +30,12 @@ fn rows_file(store: &VolumeStore, name: &str) -> PathBuf {
     store.get(name).unwrap().mountpoint.unwrap().join("rows")
 }
 
+fn request() -> VolumeRequest {
+    VolumeRequest { target: "/data".to_owned(), name: "db".to_owned(), ..VolumeRequest::default() }
+}
+
 async fn attach(store: &VolumeStore, task: u128) -> Result<(), Error> {
-    let mut request = VolumeRequest {
-        target: "/data".to_owned(),
-        name: "db".to_owned(),
-        ..VolumeRequest::default()
-    };
+    let mut request = request();
     request.options.no_copy = true; // No image fills the volume.
     store.attach(TaskId::from_number(task), "db.1", &[request]).await.map(drop)
 }
@@ -118,6 +118,20 @@ async fn switch_leaves_the_last_write_on_the_target_and_an_old_copy() {
     let old = old_copy_name("db", MOVE_ID);
     assert_eq!(std::fs::read(rows_file(&source, &old)).unwrap(), b"final");
     source.remove(&old).await.unwrap();
+}
+
+/// The move stops the task before its container exists, so the volume has only a part of the image.
+#[tokio::test]
+async fn target_copies_the_files_of_the_image_that_the_source_has_not_finished() {
+    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let [source, target] = dirs.each_ref().map(|dir| open(dir.path()));
+    let mounts = source.attach(TaskId::from_number(FIRST_TASK), "db.1", &[request()]).await;
+    assert!(mounts.unwrap()[0].copy);
+    std::fs::write(rows_file(&source, "db"), "first").unwrap();
+    transfer(&source, &target);
+    target.settle_move(MOVE_ID, &moved_names(), MovePhase::Switched).unwrap();
+    let mounts = target.attach(TaskId::from_number(NEXT_TASK), "db.1", &[request()]).await;
+    assert!(mounts.unwrap()[0].copy && !rows_file(&target, "db").exists());
 }
 
 #[tokio::test]

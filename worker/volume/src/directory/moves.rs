@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use files::{FileError, failed_to};
 
-use super::{COPYING, Directory, FENCE, REPLACED, USED, save_json};
+use super::{Directory, FENCE, REPLACED, save_json};
 use crate::shadow::space::Space;
 use crate::volume::Fence;
 
@@ -67,12 +67,6 @@ impl Directory {
 
     pub(crate) fn remove_mark(&self, id: u64) -> Result<(), FileError> {
         files::remove(&self.mark(id)).map_err(failed_to("remove", &self.mark(id)))
-    }
-
-    /// Whether copying an image's files to a volume was interrupted, and the next container would
-    /// discard them. It would not if a program may have written to the volume ([`USED`]).
-    pub(crate) fn has_partial_copy(&self, name: &str) -> bool {
-        std::fs::read(self.root.join(name).join(COPYING)).is_ok_and(|text| text != USED)
     }
 
     /// Renames a volume. [`Self::sync_root`] makes this durable.

@@ -80,7 +80,11 @@ impl Outgoing {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        self.check_complete()?;
+        for volume in &self.volumes {
+            // The target would take some of an image's files for all, but fills an empty volume.
+            let _writing = self.store.shared.begin_write();
+            self.store.shared.directory.discard_partial_copy(volume)?;
+        }
         self.finish(&mut senders, &mut out).map_err(Error::Transfer)
     }
 
@@ -167,15 +171,6 @@ impl Outgoing {
     fn check_idle(&self) -> Result<(), Error> {
         let state = self.store.shared.lock();
         self.volumes.iter().try_for_each(|volume| state.check_idle(&volume.name))
-    }
-
-    /// Fails if copying the files of an image to a volume was interrupted. The target would
-    /// consider such a volume complete.
-    fn check_complete(&self) -> Result<(), Error> {
-        let directory = &self.store.shared.directory;
-        let partial = self.volumes.iter().find(|volume| directory.has_partial_copy(&volume.name));
-        let reason = "no task has finished copying the files of its image to it";
-        partial.map_or(Ok(()), |volume| Err(Error::busy(&volume.name, reason)))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
@@ -195,6 +195,21 @@ fn files_follow_the_task_that_survives_an_update() {
         world.store.end(task(ended).id, &|_| true).unwrap();
         assert_eq!(world.read("conf"), expected);
     }
+}
+
+/// The open file is the mount of the old task, which survives the rollback.
+#[test]
+fn rollback_returns_the_inode_that_the_old_task_mounts() {
+    let mut world = World::new(&[""]);
+    world.write("laptop/conf", "1");
+    world.deploy();
+    let mounted = fs::File::options().write(true).open(world.at("node/files/conf")).unwrap();
+    world.write("laptop/conf", "2");
+    world.deploy();
+    mounted.write_all_at(b" early", 1).unwrap();
+    world.store.end(task(2).id, &|_| true).unwrap();
+    mounted.write_all_at(b" late", 7).unwrap();
+    assert_eq!(world.read("conf"), "1 early late");
 }
 
 #[test]
@@ -391,7 +406,8 @@ fn refused_deployments_neither_pile_up_nor_prevent_a_rollback() {
     }
     world.deploy();
     let objects = world.at("node/.swarm-received/objects").read_dir().unwrap().count();
-    assert_eq!(objects, 2 * (DEPLOYMENTS_MAX + 2), "a listing and a content for each version");
+    // Each version has a listing and a content. The last object is the replaced file.
+    assert_eq!(objects, 2 * (DEPLOYMENTS_MAX + 2) + 1);
     world.start(0, &first).unwrap();
     assert_eq!(world.read("conf"), "first");
 }

@@ -147,6 +147,11 @@ impl Dir {
         Ok(rustix::fs::renameat(&self.0, name, &target.0, new_name)?)
     }
 
+    pub(super) fn link(&self, name: &[u8], target: &Self, new_name: &[u8]) -> io::Result<()> {
+        target.remove_tree(new_name)?;
+        Ok(rustix::fs::linkat(&self.0, name, &target.0, new_name, AtFlags::empty())?)
+    }
+
     /// Removes anything but a directory with entries. Returns whether the name is free now.
     pub(super) fn remove(&self, name: &[u8]) -> io::Result<bool> {
         let Some(metadata) = self.metadata(name)? else { return Ok(true) };

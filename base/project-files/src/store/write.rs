@@ -23,6 +23,12 @@ pub(super) struct Writer<'a> {
     pub(super) steps: &'a [Step<'a>],
 }
 
+/// The object that keeps the inode of a replaced file until the next deployment. A task that mounts
+/// this single file can still write to that inode, so a rollback must return it, and not a copy.
+fn kept_name(step: &Step<'_>, entry: Option<&Entry>) -> io::Result<Vec<u8>> {
+    Ok(oci::Digest::of(&serde_json::to_vec(&(&step.path, entry))?).hex().into_bytes())
+}
+
 impl Writer<'_> {
     /// Writes the new files and links to [`INCOMING`], under the numbers of their steps. That
     /// directory is among the mounted files, so that they inherit their label for SELinux.
@@ -34,9 +40,16 @@ impl Writer<'_> {
             let replaced = self.top.find(&step.path)?.filter(|metadata| metadata.is_file());
             let owner =
                 replaced.as_ref().map_or_else(|| self.owners.get(&step.path, self.user), Owner::of);
+            if replaced.is_some() && !record.overwrites.contains_key(&step.path) {
+                let kept = kept_name(step, record.received.get(&step.path))?;
+                self.top.parent_of(&step.path)?.link(step.path.name(), self.objects, &kept)?;
+            }
+            let kept = kept_name(step, step.wanted)?;
+            let is_kept = self.objects.metadata(&kept)?.is_some_and(|found| found.is_file());
             match wanted {
                 Entry::Directory { .. } => {}
                 Entry::Link { target } => incoming.create_link(&name, &target.0, owner)?,
+                Entry::File { .. } if is_kept => self.objects.rename(&kept, &incoming, &name)?,
                 Entry::File { mode, content } => {
                     let object = content.digest.hex().into_bytes();
                     let mut input = self.objects.file(&object)?.take(content.size);

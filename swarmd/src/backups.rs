@@ -83,6 +83,7 @@ impl Backups for BackupService {
             return Ok(Response::new(SetupResponse::default()));
         };
         let destination = destination(message)?;
+        api.check_first_setup().map_err(status::of)?;
         let backup = SwarmBackup::begin(&environment).await.map_err(Status::failed_precondition)?;
         let mut setup =
             backup.prove(&api, destination).await.map_err(Status::failed_precondition)?;

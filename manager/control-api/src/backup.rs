@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use scheduler::RestoreRequest;
-use scheduler::backups::{excludes_all, stopped_source};
+use scheduler::backups::{SLOTS_MAX, excludes_all, omission, stopped_source};
 use scheduler::restore_tests::tester;
 use store::State;
 use types::backup::{
@@ -31,8 +31,6 @@ use self::reports::store_result;
 use crate::{ControlApi, Error, Invalid, key};
 
 const SNAPSHOT_ID_LEN: usize = 64;
-/// Maximum number of slots with a backup, because their records are part of the cluster object.
-const SLOTS_MAX: u64 = 500;
 
 /// A destination at which the swarm was saved and restored again.
 #[derive(Clone, Debug, Default)]
@@ -102,6 +100,16 @@ impl ControlApi {
         let member = state.node(self.membership.self_id())?.manager_status.as_ref()?;
         let is_leader = self.membership.leader() == Some(member.raft_id);
         (is_leader && state.backups().is_some_and(|backups| !backups.is_drill)).then_some(state)
+    }
+
+    /// Fails if the swarm has no backups yet, and their default schedule would omit a service.
+    pub fn check_first_setup(&self) -> Result<(), Error> {
+        let state = self.state();
+        let mut services = state.services().filter(|_| state.backups().is_none());
+        let Some(risk) = services.find_map(|new| omission(&state, None, new)) else {
+            return Ok(());
+        };
+        Err(Error::Precondition(format!("{}: {}", risk.problem, risk.remedy)))
     }
 
     /// Stores the destination of backups. That ends a drill.

@@ -78,7 +78,9 @@ impl ControlApi {
                 found.push(open);
             }
             let Some(new) = new else { continue };
-            found.extend(scheduler::backups::omission(write.after, old, new));
+            if write.after.saves_all() {
+                found.extend(scheduler::backups::omission(write.after, old, new));
+            }
             found.extend(routes::bypassed(write, old, new));
             if self.may_lack_port_addresses {
                 found.extend(routes::database_ports(old, new));

@@ -18,7 +18,7 @@ use types::{Node, NodeId, Service, ServiceSpec, Task, TaskId, TaskState, Timesta
 use volumes::{Volumes, fixed_name, hostname, is_evicted, saved_mounts};
 
 pub(crate) use self::unnamed::services_with_default;
-pub use self::unnamed::{omission, unnamed_data};
+pub use self::unnamed::{SLOTS_MAX, omission, unnamed_data};
 
 /// A failover needs all volumes. Otherwise, the label of the service can leave some out.
 pub(crate) fn saved_volumes(state: &State, task: &Task) -> BTreeSet<String> {

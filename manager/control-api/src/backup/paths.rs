@@ -92,9 +92,11 @@ mod tests {
     use std::sync::Arc;
 
     use types::container_spec::Mount;
-    use types::service::labels::BACKUP;
+    use types::service::ServiceMode;
+    use types::service::labels::{BACKUP, UNSAVED};
 
     use super::*;
+    use crate::testing::{Fixture, service_named};
 
     /// A source without a slash is a volume.
     fn spec(label: &str, sources: &str) -> ServiceSpec {
@@ -141,6 +143,26 @@ mod tests {
                 (Some(problem), Some(part)) => assert!(problem.contains(part), "{problem}"),
                 (problem, _) => assert_eq!(problem.as_deref(), expected, "{label} {sources}"),
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn first_setup_is_refused_if_it_would_omit_a_service() {
+        for (replicas, unsaved, is_refused) in
+            [(500, None, false), (501, None, true), (501, Some("/d"), false)]
+        {
+            let fixture = Fixture::single_manager().await;
+            let mut spec = service_named("db");
+            spec.mode = ServiceMode::Replicated { replicas };
+            spec.labels.extend(unsaved.map(|target| (UNSAVED.to_owned(), target.to_owned())));
+            Arc::make_mut(&mut spec.task).container.mounts = vec![Mount {
+                kind: MountKind::Volume,
+                source: "db-{{.Task.Slot}}".into(),
+                target: "/d".into(),
+                ..Mount::default()
+            }];
+            fixture.api.create_service(spec).await.unwrap();
+            assert_eq!(fixture.api.check_first_setup().is_err(), is_refused, "{replicas}");
         }
     }
 }

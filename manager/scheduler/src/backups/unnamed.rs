@@ -11,8 +11,9 @@ use types::stack::saving::{Storage, WrittenData};
 use types::{NodeId, Service, ServiceId, ServiceSpec};
 use volumes::{Volumes, fixed_name, hostname, saved_mounts};
 
-/// The maximum number of slots with a default schedule. Their records are part of the cluster object.
-const SLOTS_MAX: u64 = 500;
+/// The maximum number of slots with the default schedule, and of those with a label. Their records
+/// are part of the cluster object.
+pub const SLOTS_MAX: u64 = 500;
 
 /// The volumes and paths that the slots of a service write, with their nodes.
 fn written(state: &State, service: &Service) -> BTreeSet<(String, NodeId)> {
@@ -49,9 +50,6 @@ fn unlabeled_replicas(service: &Service) -> Option<u64> {
 /// The risk of a write that adds replicas with data, if the default schedule would omit some.
 #[must_use]
 pub fn omission(after: &State, old: Option<&Service>, new: &Service) -> Option<Risk> {
-    if !after.saves_all() {
-        return None;
-    }
     let slots = |service: &Service| {
         let spec = &service.spec;
         let has_volume = saved_mounts(&spec.task)
@@ -63,9 +61,9 @@ pub fn omission(after: &State, old: Option<&Service>, new: &Service) -> Option<R
     let remedy = if slots(new) <= known {
         return None;
     } else if known.is_none() && !has_own_repository(after, new) {
-        "in a stack with a deployer, write - instead of _ in the name of a service".to_owned()
+        format!("with a deployer, write - instead of _ in its name, or use the label {UNSAVED}")
     } else if all.fold(0, u64::saturating_add) > SLOTS_MAX {
-        format!("the default covers {SLOTS_MAX} replicas, so add the label {BACKUP} or {UNSAVED}")
+        format!("the default covers {SLOTS_MAX} replicas, so name mounts in the label {UNSAVED}")
     } else {
         return None;
     };

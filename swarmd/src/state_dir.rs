@@ -39,16 +39,9 @@ const REMOVED: &str = "removed";
 pub enum Error {
     #[error("{} is in use by another swarmd", .0.display())]
     InUse(PathBuf),
-    #[error("cannot {doing} {}", path.display())]
-    Io {
-        doing: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    /// The format version of a directory cannot be checked, or is that of a newer daemon.
+    /// A file operation has failed, or a directory has the format of a newer daemon.
     #[error(transparent)]
-    Format(#[from] files::FileError),
+    File(#[from] files::FileError),
     /// The settings are corrupted.
     #[error("cannot read {}", path.display())]
     Settings {
@@ -59,8 +52,7 @@ pub enum Error {
 }
 
 fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    let path = path.to_owned();
-    move |source| Error::Io { doing, path, source }
+    move |source| files::failed_to(doing, path)(source).into()
 }
 
 /// Settings of this node in its swarm, in addition to its identity.

@@ -44,15 +44,8 @@ const KEY_MODE: u32 = 0o600;
 /// An error while reading or writing the identity files.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// A file system operation failed.
-    #[error("cannot {doing} {}", path.display())]
-    Io {
-        /// The verb for the message, such as `read`.
-        doing: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Io(#[from] files::FileError),
     /// Some of the files exist, others are missing.
     #[error("{} is missing although other files of the node's identity are there", path.display())]
     Missing { path: PathBuf },
@@ -91,8 +84,7 @@ impl NodeFiles {
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, FilesError> {
         let opened =
             Self { dir: dir.into(), write_mutex: Arc::default(), unlock_key: Arc::default() };
-        files::create_private_dir(&opened.dir)
-            .map_err(|source| io_error("create directory", &opened.dir, source))?;
+        files::create_private_dir(&opened.dir).map_err(files::failed_to("create", &opened.dir))?;
         opened.recover()?;
         opened.restrict_key_mode()?;
         Ok(opened)
@@ -352,7 +344,7 @@ impl NodeFiles {
     fn restrict_key_mode(&self) -> Result<(), FilesError> {
         let path = self.dir.join(NODE_KEY);
         let was_changed = step::restrict_mode(&path, KEY_MODE)
-            .map_err(|source| io_error("set the mode of", &path, source))?;
+            .map_err(files::failed_to("set the mode of", &path))?;
         if was_changed {
             tracing::warn!(path = %path.display(), "restricted key file permissions to 0600");
         }
@@ -364,14 +356,14 @@ impl NodeFiles {
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(io_error("read", &path, source)),
+            Err(source) => Err(files::failed_to("read", path)(source).into()),
         }
     }
 
     fn run(&self, steps: &[Step]) -> Result<(), FilesError> {
         steps.iter().try_for_each(|step| {
             let path = self.dir.join(step.file_name().unwrap_or_default());
-            step.run(&self.dir).map_err(|source| io_error(step.verb(), &path, source))
+            Ok(step.run(&self.dir).map_err(files::failed_to(step.verb(), path))?)
         })
     }
 
@@ -390,10 +382,6 @@ impl NodeFiles {
     fn invalid_identity(&self, source: Error) -> FilesError {
         FilesError::Identity { dir: self.dir.clone(), source }
     }
-}
-
-fn io_error(doing: &'static str, path: &Path, source: io::Error) -> FilesError {
-    FilesError::Io { doing, path: path.to_owned(), source }
 }
 
 /// The steps that durably rename a staged file to its final name.

@@ -52,8 +52,15 @@ const VOLATILE_FIELDS: [&str; 12] = [
     "Free",
 ];
 /// Words in the log of a daemon that could not read a file.
-const PROBLEM_WORDS: [&str; 6] =
-    ["unreadable", "cannot read", "damaged", "corrupt", "unknown format", "failed to decode"];
+const PROBLEM_WORDS: [&str; 7] = [
+    "unreadable",
+    "cannot read",
+    "failed to read",
+    "damaged",
+    "corrupt",
+    "unknown format",
+    "failed to decode",
+];
 
 /// An unpacked archive, and the lab in which its nodes run.
 struct Stored {

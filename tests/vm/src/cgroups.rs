@@ -20,6 +20,9 @@ use crate::{Results, exit_on_signal};
 
 const PROGRAMS_DIR: &str = "/opt/tests";
 
+/// Has the sources until the machine has booted, because a new `/tmp` would hide a workspace in it.
+const SOURCES_DIR: &str = "/opt/sources";
+
 const PROGRAMS: [&str; 9] = [
     "swarmd",
     "swarmctl",
@@ -79,6 +82,7 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     machine.wait_booted()?;
     // Tests of devices need a block device and an I/O scheduler with weights.
     machine.run("test -e /sys/fs/cgroup/init.scope/cgroup.type && modprobe -a loop bfq tun")?;
+    machine.run(&format!("mkdir -p '{0}' && cp -r {SOURCES_DIR}/. '{0}'", workspace.display()))?;
     let mut results = Results::default();
     for test in &tests {
         // An error is also printed at once, because the other tests can take an hour.
@@ -119,9 +123,11 @@ fn pack(tests: &[Test], workspace: &Path, archive: &Path) -> Result<()> {
         let copy = destination.join("clients").join(program.strip_prefix(&downloads)?);
         run_command(Command::new("install").arg("-D").arg(program).arg(copy))?;
     }
+    let sources = root.join(SOURCES_DIR.trim_start_matches('/'));
+    fs::create_dir_all(&sources)?;
     let mut copy = Command::new("cp");
-    copy.args(["-r", "--parents"]).args(SOURCES.map(|dir| workspace.join(dir)));
-    run_command(copy.arg(&root))?;
+    copy.args(["-r", "--parents"]).args(SOURCES).current_dir(workspace);
+    run_command(copy.arg(sources))?;
     // With constant times, the same files give the same archive, whose disk is cached.
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--mtime=@1", "-cf"]).arg(archive);

@@ -57,7 +57,9 @@ fn check_arm() -> Result<()> {
         );
         Ok(())
     };
-    let Some(compiler) = cross::Compiler::find()? else { return skip("a Rust compiler for it") };
+    if !cross::has_target()? {
+        return skip("Rust's standard library for it");
+    }
     // Even a type check runs the build scripts, and some of them compile C for the target.
     if let Some(package) = packages::first_missing(packages::ARM_C_COMPILER) {
         return skip(package);
@@ -65,7 +67,7 @@ fn check_arm() -> Result<()> {
     eprintln!("Checking the code for ARM");
     let mut command = build::cargo_with_progress("check");
     command.args(["--workspace", "--all-targets"]);
-    compiler.select(&mut command);
+    cross::select(&mut command)?;
     build::executables(&mut command).map(drop)
 }
 

@@ -344,7 +344,7 @@ fn compile(release: &Release) -> Result<PathBuf> {
     });
     cargo.args(["--config", &format!("target.{target}.rustflags=[{}]", remappings.join(","))]);
     if release.is_foreign() {
-        cross::Compiler::install()?.select(&mut cargo);
+        cross::select(&mut cargo)?;
     } else {
         cargo.args(["--target", &target]);
     }
@@ -365,7 +365,7 @@ fn compile(release: &Release) -> Result<PathBuf> {
 fn compile_foreign_unoptimized() -> Result<PathBuf> {
     eprintln!("Building {} for {}", PROGRAMS.join(", "), cross::FOREIGN.target);
     let mut cargo = build::cargo_with_progress("build");
-    cross::Compiler::install()?.select(&mut cargo);
+    cross::select(&mut cargo)?;
     cargo.arg("--bins").args(PROGRAMS.into_iter().flat_map(|name| ["-p", name]));
     build::programs_directory(&build::executables(&mut cargo)?)
 }

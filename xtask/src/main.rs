@@ -99,8 +99,7 @@ Usage: cargo xtask COMMAND
   dist            Build the programs for a release and pack them in target/dist, beside a swarmctl
                   that installs them
                     x86_64 aarch64 Build for one or both of these architectures [default: that of
-                                   this machine]. The other one uses rustup's target if it is
-                                   installed, or else Debian's compiler, which is unpacked in target
+                                   this machine]. For the other one, rustup adds its target
                     --archive      Only the archive, without packages and debug information
                     --quick        Only the archive, with unoptimized programs like those of the demo
                     --output=DIR   Write to this directory, and replace its files of those architectures

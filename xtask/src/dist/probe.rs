@@ -38,7 +38,7 @@ fn try_tools(release: &Release, directory: &Path, source: &str) -> Result<()> {
     let mut cargo = build::cargo_with_progress("build");
     cargo.arg("--manifest-path").arg(manifest).env("CARGO_TARGET_DIR", directory);
     if release.is_foreign() {
-        cross::Compiler::install()?.select(&mut cargo);
+        cross::select(&mut cargo)?;
     }
     let built =
         build::executables(&mut cargo).context("failed to compile and link a tiny program")?;

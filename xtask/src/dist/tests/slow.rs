@@ -119,21 +119,23 @@ fn create_system(archive: &Path) -> Result<()> {
 
 /// Runs `deploy/build.sh` in the system `root`, with the network of this host for its downloads. It
 /// builds the workspace `$SOURCES` with the variables `$SETTINGS`, and sees `$PROGRAMS` at `/mnt`.
+/// Debian's rustup downloads the toolchain of this host from a directory.
 const BUILD_IN_ROOT: &str = r#"
     tar -czf root/sources.tar.gz --exclude=./target --exclude=./.git -C "$SOURCES" .
     cp "$SOURCES/deploy/build.sh" root
-# A proxy between this host and the crates can have its own certificate authority.
+    sh "$SOURCES/xtask/src/dist/rust_mirror.sh" root /mirror "$RUST_VERSION"
+    # A proxy between this host and the crates can have its own certificate authority.
     cp /etc/ssl/certs/ca-certificates.crt root/authorities.crt
     mount -t proc proc root/proc
     mount --bind -o ro "$PROGRAMS" root/mnt
     chroot root env -i HOME=/root PATH=/usr/sbin:/usr/bin CARGO_HTTP_CAINFO=/authorities.crt \
-        $SETTINGS sh /build.sh /sources.tar.gz /dist 2>&1
+        RUSTUP_DIST_SERVER=file:///mirror $SETTINGS sh /build.sh /sources.tar.gz /dist 2>&1
     cd root/dist
     sha256sum --check swarmd-*.sha256
     tar -xzf swarmd-*.tar.gz -C ../..
     LC_ALL=C ls . ../var/tmp"#;
 
-/// Debian's Rust compiles xtask, which packs the programs of the tests. With `COMPILE=1`, it also
+/// The script compiles xtask, which packs the programs of the tests. With `COMPILE=1`, it also
 /// compiles the programs, which takes as long as all other tests.
 #[test]
 fn build_script_creates_an_archive_whose_demo_runs() {
@@ -156,6 +158,7 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     unshare.args(["--mount", "--pid", "--fork", "--kill-child"]);
     unshare.args(["sh", "-ec", BUILD_IN_ROOT]).current_dir(&directory.path);
     unshare.env("SOURCES", build::root()).env("PROGRAMS", programs);
+    unshare.env("RUST_VERSION", env!("CARGO_PKG_RUST_VERSION"));
     let log = output_of_success(unshare.env("SETTINGS", settings));
     // The script announces how long its build will take.
     assert!(log.contains(" minutes\n"), "{log}");

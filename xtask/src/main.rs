@@ -78,7 +78,8 @@ Usage: cargo xtask COMMAND
                   11 and 13, and the README's cluster on six kinds of hosts
                     NAME...        Only run the tests whose names contain NAME
                     cgroups        Only run the tests that need a controller of cgroups, and
-                                   `bench tasks`, on Debian 13. Also takes names
+                                   `bench tasks`, on Debian 13. Also takes names, and the
+                                   programs in SWARM_BIN_DIR
                     fleet          Only add, upgrade, reboot and remove machines from a client
                     HOST...        Only run on these hosts: host_ufw, host_firewalld, host_docker,
                                    host_linux_5_10, host_lxc, host_arm, or host for all.

@@ -37,7 +37,10 @@ pub(super) fn run(filters: &[&str]) -> Result<()> {
     );
     let programs = build::programs_with(&["swarm-vm", build::BENCHMARKS_PACKAGE])?;
     let mut command = Command::new(programs.join(super::PROGRAM));
-    command.env(build::BIN_DIR_VAR, &programs);
+    // Optimized programs save much time on an emulated machine.
+    if std::env::var_os(build::BIN_DIR_VAR).is_none() {
+        command.env(build::BIN_DIR_VAR, &programs);
+    }
     command.arg("cgroups").arg(super::work_directory(&programs)?).arg(build::root());
     if !tests.is_empty() {
         add_tests(&mut command, &tests)?;

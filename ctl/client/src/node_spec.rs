@@ -137,6 +137,7 @@ pub async fn set_role(
             Ok(UpdateOutcome::Unchanged) => {
                 output::line(format!("Node {key} is already a {role}."))?
             }
+            Err(error) if keys.len() > 1 => errors.push(error.about(key)),
             Err(error) => errors.push(error),
         }
     }

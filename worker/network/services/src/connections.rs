@@ -111,9 +111,15 @@ async fn check_mesh(
     let target = |index| SocketAddr::new(tunnel::tunnel_address(index).into(), IMAGE_PORT);
     let attempts = peers.iter().map(|(_, index)| accepts_connection(target(*index)));
     let connected = future::join_all(attempts).await;
-    let read_status = async { datapath?.status().await.ok()??.tunnel };
     // Without a status, the check only lacks the relayed nodes.
-    let status = tokio::time::timeout(CONNECT_TIMEOUT, read_status).await.ok().flatten();
+    let read_tunnel = async || datapath?.status().await.ok()??.tunnel;
+    let read_status = async || tokio::time::timeout(CONNECT_TIMEOUT, read_tunnel()).await.ok()?;
+    let mut status = read_status().await;
+    // The path to a node that has just joined takes a relay until a handshake is repeated.
+    if status.as_ref().is_some_and(|status| !status.indirect.is_empty()) {
+        tokio::time::sleep(CONNECT_TIMEOUT).await;
+        status = read_status().await;
+    }
     let indirect = status.map(|status| status.indirect).unwrap_or_default();
     let mut unreached = vec![];
     let mut relayed = vec![];

@@ -200,16 +200,20 @@ fn files_follow_the_task_that_survives_an_update() {
 /// The open file is the mount of the old task, which survives the rollback.
 #[test]
 fn rollback_returns_the_inode_that_the_old_task_mounts() {
-    let mut world = World::new(&[""]);
-    world.write("laptop/conf", "1");
-    world.deploy();
-    let mounted = fs::File::options().write(true).open(world.at("node/files/conf")).unwrap();
-    world.write("laptop/conf", "2");
-    world.deploy();
-    mounted.write_all_at(b" early", 1).unwrap();
-    world.store.end(task(2).id, &|_| true).unwrap();
-    mounted.write_all_at(b" late", 7).unwrap();
-    assert_eq!(world.read("conf"), "1 early late");
+    for (before, if_changed) in [("1", IfChanged::Refuse), ("x", IfChanged::Overwrite)] {
+        let mut world = World::new(&[""]);
+        world.if_changed = if_changed;
+        world.write("laptop/conf", "1");
+        world.deploy();
+        let mounted = fs::File::options().write(true).open(world.at("node/files/conf")).unwrap();
+        mounted.write_all_at(before.as_bytes(), 0).unwrap();
+        world.write("laptop/conf", "2");
+        world.deploy();
+        mounted.write_all_at(b" early", 1).unwrap();
+        world.store.end(task(2).id, &|_| true).unwrap();
+        mounted.write_all_at(b" late", 7).unwrap();
+        assert_eq!(world.read("conf"), format!("{before} early late"));
+    }
 }
 
 #[test]

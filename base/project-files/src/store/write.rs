@@ -40,7 +40,7 @@ impl Writer<'_> {
             let replaced = self.top.find(&step.path)?.filter(|metadata| metadata.is_file());
             let owner =
                 replaced.as_ref().map_or_else(|| self.owners.get(&step.path, self.user), Owner::of);
-            if replaced.is_some() && !record.overwrites.contains_key(&step.path) {
+            if replaced.is_some() {
                 let kept = kept_name(step, record.received.get(&step.path))?;
                 self.top.parent_of(&step.path)?.link(step.path.name(), self.objects, &kept)?;
             }

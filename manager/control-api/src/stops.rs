@@ -37,8 +37,7 @@ impl ControlApi {
         });
         let moving = if is_drain { moving_remedy(state, old) } else { "" };
         let remedy = format!(
-            "{moving}accept that with `swarmctl node update --stop-anyway`, or in Docker's client \
-             with --label-add {STOP_ANYWAY}"
+            "{moving}accept that with --stop-anyway, or in Docker's client with --label-add {STOP_ANYWAY}"
         );
         refuse(&objections, &remedy)
     }

@@ -67,7 +67,7 @@ pub fn omission(after: &State, old: Option<&Service>, new: &Service) -> Option<R
     } else {
         return None;
     };
-    let problem = format!("the data of service {} could have no backup", new.spec.name);
+    let problem = format!("backups could omit the data of service {}", new.spec.name);
     Some(Risk::new(RiskKind::Unsaved, &new.spec.name, "backup", problem, &remedy))
 }
 

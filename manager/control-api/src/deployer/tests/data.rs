@@ -38,7 +38,7 @@ async fn new_service_that_backups_would_omit_is_refused() {
         container(&mut spec).mounts = vec![volume("shop_data")];
         let deployed = deploy(&api, spec).await;
         if is_refused {
-            assert_refused(deployed, "could have no backup");
+            assert_refused(deployed, "backups could omit the data");
         } else {
             deployed.unwrap();
         }

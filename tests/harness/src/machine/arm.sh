@@ -3,8 +3,8 @@
 #
 # Usage: arm.sh EMULATOR DNS, in the root directory of the new system.
 version=$(ls usr/lib/modules)
-"$1/lib64/ld-linux-x86-64.so.2" --library-path "$1/lib/x86_64-linux-gnu:$1/usr/lib/x86_64-linux-gnu" \
-    --argv0 depmod "$1/bin/kmod" --basedir "$PWD" "$version"
+"$1/usr/lib64/ld-linux-x86-64.so.2" --library-path "$1/usr/lib/x86_64-linux-gnu" \
+    --argv0 depmod "$1/usr/bin/kmod" --basedir "$PWD" "$version"
 cp "boot/vmlinuz-$version" vmlinuz
 cp usr/bin/busybox ..
 

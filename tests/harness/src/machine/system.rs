@@ -83,8 +83,7 @@ const KERNEL: &str = "vmlinuz";
 const INITRD: &str = "initrd.img";
 
 /// Library directories of the emulator.
-const LIBRARIES: [&str; 3] =
-    ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu/pulseaudio"];
+const LIBRARIES: [&str; 2] = ["usr/lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu/pulseaudio"];
 
 const CACHE_KEY_BYTES: usize = 8;
 
@@ -286,7 +285,7 @@ impl System {
     pub(super) fn tool(&self, name: &str) -> Command {
         let path = |relative: &str| self.emulator.join(relative);
         let libraries = LIBRARIES.map(|dir| path(dir).display().to_string());
-        let mut command = Command::new(path("lib64/ld-linux-x86-64.so.2"));
+        let mut command = Command::new(path("usr/lib64/ld-linux-x86-64.so.2"));
         command.args(["--library-path", &libraries.join(":")]);
         command.arg(path("usr/bin").join(name));
         command.env("QEMU_MODULE_DIR", path("usr/lib/x86_64-linux-gnu/qemu"));
@@ -298,12 +297,14 @@ impl System {
     }
 }
 
+/// Before QEMU 8.1, a kernel with two emulated processors can panic while it patches its own code.
 fn unpack_emulator(dir: &Path) -> Result<PathBuf> {
-    create_cached(dir, "emulator", &[EMULATOR_PACKAGES], |output| {
+    let [.., debian_13] = RELEASES;
+    create_cached(dir, "emulator", &[EMULATOR_PACKAGES, debian_13.name], |output| {
         eprintln!("Unpacking QEMU");
         let mut unpack = Command::new("mmdebstrap");
         unpack.args(["--quiet", "--variant=extract", "--include", EMULATOR_PACKAGES]);
-        run(unpack.arg(DEBIAN_12.name).arg(output)).map(drop)
+        run(unpack.arg(debian_13.name).arg(output)).map(drop)
     })
 }
 

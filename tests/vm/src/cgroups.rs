@@ -100,7 +100,7 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     results.finish()
 }
 
-/// Writes an archive with the sources, Docker's clients, and the programs without their debug information.
+/// Writes an archive with the sources, the clients, and the programs without their debug information.
 fn pack(tests: &[Test], workspace: &Path, archive: &Path) -> Result<()> {
     let root = archive.with_extension("d");
     if root.exists() {
@@ -118,8 +118,8 @@ fn pack(tests: &[Test], workspace: &Path, archive: &Path) -> Result<()> {
     }
     // Without micromamba and a target directory, tests look for these next to their program.
     let downloads = clients::directory()?;
-    for client in [Client::DebianCli, Client::DebianCompose] {
-        let program = client.install().context("failed to download Docker's clients")?;
+    for client in [Client::DebianCli, Client::DebianCompose, Client::DebianRestic] {
+        let program = client.install().context("failed to download Docker's clients and restic")?;
         let copy = destination.join("clients").join(program.strip_prefix(&downloads)?);
         run_command(Command::new("install").arg("-D").arg(program).arg(copy))?;
     }

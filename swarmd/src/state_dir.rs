@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use files::failed_to;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::FormatVersion;
@@ -49,10 +50,6 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
-}
-
-fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    move |source| files::failed_to(doing, path)(source).into()
 }
 
 /// Settings of this node in its swarm, in addition to its identity.
@@ -111,7 +108,7 @@ pub struct StateDir {
 impl StateDir {
     /// Opens and locks the directory, which is created with mode 0700 if missing.
     pub fn open(path: &Path, run_dir: &Path) -> Result<Self, Error> {
-        files::create_private_dir(path).map_err(io_error("create", path))?;
+        files::create_private_dir(path).map_err(failed_to("create", path))?;
         create_public_dir(run_dir)?;
         if !is_in_memory(run_dir) {
             tracing::warn!(
@@ -120,7 +117,7 @@ impl StateDir {
             );
         }
         let lock = path.join(LOCK);
-        let Some(file) = files::lock(&lock).map_err(io_error("lock", &lock))? else {
+        let Some(file) = files::lock(&lock).map_err(failed_to("lock", &lock))? else {
             return Err(Error::InUse(path.to_owned()));
         };
         let state_dir = Self {
@@ -129,7 +126,7 @@ impl StateDir {
             lock_file: Mutex::new(Some(file)),
         };
         let worker = state_dir.worker();
-        files::create_private_dir(&worker).map_err(io_error("create", &worker))?;
+        files::create_private_dir(&worker).map_err(failed_to("create", &worker))?;
         files::require_format(&worker, WORKER_FORMAT)?;
         files::require_format(run_dir, RUN_FORMAT)?;
         migrate::layout(&state_dir)?;
@@ -196,7 +193,7 @@ impl StateDir {
         let text = match fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(io_error("read", &path)(error)),
+            Err(error) => return Err(failed_to("read", &path)(error).into()),
         };
         serde_json::from_slice(&text).map(Some).map_err(|source| Error::Settings { path, source })
     }
@@ -205,7 +202,7 @@ impl StateDir {
     pub fn save_settings(&self, settings: &Settings) -> Result<(), Error> {
         let path = self.path.join(SETTINGS);
         let text = serde_json::to_vec_pretty(settings).expect("settings are valid JSON");
-        files::replace(&path, &text).map_err(io_error("write", &path))
+        Ok(files::replace(&path, &text).map_err(failed_to("write", &path))?)
     }
 
     /// Removes the Raft log and snapshot.
@@ -222,13 +219,15 @@ impl StateDir {
         let copy = self.path.join(REMOVED);
         let unfinished = self.path.join("removed.tmp");
         remove_tree(&unfinished)?;
-        files::create_private_dir(&unfinished).map_err(io_error("create", &unfinished))?;
+        files::create_private_dir(&unfinished).map_err(failed_to("create", &unfinished))?;
         for name in [CERTIFICATES, RAFT, SETTINGS] {
             link_tree(&self.path.join(name), &unfinished.join(name))?;
         }
         remove_tree(&copy)?;
-        fs::rename(&unfinished, &copy).map_err(io_error("create", &copy))?;
-        File::open(&self.path).and_then(|dir| dir.sync_all()).map_err(io_error("write", &self.path))
+        fs::rename(&unfinished, &copy).map_err(failed_to("create", &copy))?;
+        Ok(File::open(&self.path)
+            .and_then(|dir| dir.sync_all())
+            .map_err(failed_to("write", &self.path))?)
     }
 
     /// Removes the state of the swarm except the identity, which the caller removes first.
@@ -239,16 +238,16 @@ impl StateDir {
         remove_tree(&self.task_records())?;
         remove_tree(&self.agent())?;
         let settings = self.path.join(SETTINGS);
-        files::remove(&settings).map_err(io_error("remove", &settings))
+        Ok(files::remove(&settings).map_err(failed_to("remove", &settings))?)
     }
 }
 
 /// Creates a directory that all users can read, because they need access to the socket in it.
 fn create_public_dir(path: &Path) -> Result<(), Error> {
-    fs::DirBuilder::new().recursive(true).create(path).map_err(io_error("create", path))?;
-    let failed = || io_error("change the mode of", path);
+    fs::DirBuilder::new().recursive(true).create(path).map_err(failed_to("create", path))?;
+    let failed = || failed_to("change the mode of", path);
     let mode = fs::metadata(path).map_err(failed())?.permissions().mode();
-    fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o755)).map_err(failed())
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o755)).map_err(failed())?)
 }
 
 fn is_in_memory(path: &Path) -> bool {
@@ -262,26 +261,21 @@ fn is_in_memory(path: &Path) -> bool {
 fn link_tree(from: &Path, to: &Path) -> Result<(), Error> {
     let kind = match fs::symlink_metadata(from) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found.map_err(io_error("read", from))?.file_type(),
+        found => found.map_err(failed_to("read", from))?.file_type(),
     };
     if !kind.is_dir() {
-        return fs::hard_link(from, to).map_err(io_error("link", from));
+        return Ok(fs::hard_link(from, to).map_err(failed_to("link", from))?);
     }
-    files::create_private_dir(to).map_err(io_error("create", to))?;
-    for entry in fs::read_dir(from).map_err(io_error("read", from))? {
-        let name = entry.map_err(io_error("read", from))?.file_name();
+    files::create_private_dir(to).map_err(failed_to("create", to))?;
+    for entry in fs::read_dir(from).map_err(failed_to("read", from))? {
+        let name = entry.map_err(failed_to("read", from))?.file_name();
         link_tree(&from.join(&name), &to.join(&name))?;
     }
     Ok(())
 }
 
 fn remove_tree(path: &Path) -> Result<(), Error> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io_error("remove", path)(error))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+    Ok(files::remove_tree(path).map_err(failed_to("remove", path))?)
 }
 
 #[cfg(test)]

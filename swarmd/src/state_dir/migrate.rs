@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use super::{ENDPOINTS, Error, StateDir, io_error};
+use files::failed_to;
+
+use super::{ENDPOINTS, Error, StateDir};
 
 /// Moves the endpoints file from the worker's directory to the agent's, unless the one there is
 /// newer. Removes the list of managers, which the settings contain too.
@@ -14,11 +16,11 @@ pub(super) fn layout(state_dir: &StateDir) -> Result<(), Error> {
     // A missing file has the time `None`, which is less than any other.
     if modified(&previous) > modified(&current) {
         let dir = state_dir.agent();
-        files::create_private_dir(&dir).map_err(io_error("create", &dir))?;
-        fs::rename(&previous, &current).map_err(io_error("move", &previous))?;
+        files::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
+        fs::rename(&previous, &current).map_err(failed_to("move", &previous))?;
     }
     for path in [previous, state_dir.worker().join("managers")] {
-        files::remove(&path).map_err(io_error("remove", &path))?;
+        files::remove(&path).map_err(failed_to("remove", &path))?;
     }
     Ok(())
 }

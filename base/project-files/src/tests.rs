@@ -1,10 +1,12 @@
 //! Deployments from a directory to a volume, without daemons.
 
+mod start_first;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
@@ -182,38 +184,6 @@ fn restart_of_an_old_task_keeps_the_new_files_of_another_service() {
     world.start(0, &second).unwrap();
     world.start(1, &first).unwrap();
     assert_eq!(world.read("conf"), "2");
-}
-
-#[test]
-fn files_follow_the_task_that_survives_an_update() {
-    for (ended, expected) in [(1, "2"), (2, "1")] {
-        let mut world = World::new(&[""]);
-        for text in ["1", "2"] {
-            world.write("laptop/conf", text);
-            world.deploy();
-        }
-        world.store.end(task(ended).id, &|_| true).unwrap();
-        assert_eq!(world.read("conf"), expected);
-    }
-}
-
-/// The open file is the mount of the old task, which survives the rollback.
-#[test]
-fn rollback_returns_the_inode_that_the_old_task_mounts() {
-    for (before, if_changed) in [("1", IfChanged::Refuse), ("x", IfChanged::Overwrite)] {
-        let mut world = World::new(&[""]);
-        world.if_changed = if_changed;
-        world.write("laptop/conf", "1");
-        world.deploy();
-        let mounted = fs::File::options().write(true).open(world.at("node/files/conf")).unwrap();
-        mounted.write_all_at(before.as_bytes(), 0).unwrap();
-        world.write("laptop/conf", "2");
-        world.deploy();
-        mounted.write_all_at(b" early", 1).unwrap();
-        world.store.end(task(2).id, &|_| true).unwrap();
-        mounted.write_all_at(b" late", 7).unwrap();
-        assert_eq!(world.read("conf"), format!("{before} early late"));
-    }
 }
 
 #[test]

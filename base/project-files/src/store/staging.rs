@@ -9,6 +9,7 @@ use oci::Digest;
 
 use super::dir::Dir;
 use super::plan::{self, Action};
+use super::write::kept_name;
 use super::{FileStore, State};
 use crate::listing::Content;
 use crate::{Comparison, Error, FilePath, IfChanged, Offer};
@@ -183,14 +184,17 @@ impl State {
     fn remove_unused(&self) -> io::Result<()> {
         let mut used = BTreeSet::new();
         for digest in self.record.listings() {
-            if let Some(listing) = self.listing(digest)? {
-                used.insert(digest);
-                used.extend(listing.contents().map(|content| content.digest));
+            let Some(listing) = self.listing(digest)? else { continue };
+            let contents = listing.contents().map(|content| content.digest);
+            used.extend(contents.chain([digest]).map(|digest| digest.hex().into_bytes()));
+            let mut running = self.record.tasks.iter().filter_map(|task| task.version);
+            let is_mounted = running.any(|version| version.listing == digest);
+            for (path, entry) in listing.0.iter().filter(|_| is_mounted) {
+                used.insert(kept_name(path, Some(entry))?);
             }
         }
         for name in self.objects.names()?.collect::<io::Result<Vec<_>>>()? {
-            let digest = str::from_utf8(&name).ok().and_then(Digest::from_hex);
-            if digest.is_none_or(|digest| !used.contains(&digest)) {
+            if !used.contains(&name) {
                 self.objects.remove_tree(&name)?;
             }
         }

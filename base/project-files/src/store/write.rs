@@ -8,10 +8,10 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use super::dir::{Dir, optional};
 use super::plan::{Action, Step};
 use super::record::Record;
-use crate::Owner;
 use crate::listing::{Content, Entry, PERMISSIONS};
 use crate::owners::Owners;
 use crate::path::INCOMING;
+use crate::{FilePath, Owner};
 
 pub(super) struct Writer<'a> {
     pub(super) top: &'a Dir,
@@ -23,10 +23,10 @@ pub(super) struct Writer<'a> {
     pub(super) steps: &'a [Step<'a>],
 }
 
-/// The object that keeps the inode of a replaced file until the next deployment. A task that mounts
-/// this single file can still write to that inode, so a rollback must return it, and not a copy.
-fn kept_name(step: &Step<'_>, entry: Option<&Entry>) -> io::Result<Vec<u8>> {
-    Ok(oci::Digest::of(&serde_json::to_vec(&(&step.path, entry))?).hex().into_bytes())
+/// The object that keeps the inode of a replaced file. A task that mounts this single file can
+/// still write to that inode, so a rollback must return it, and not a copy.
+pub(super) fn kept_name(path: &FilePath, entry: Option<&Entry>) -> io::Result<Vec<u8>> {
+    Ok(oci::Digest::of(&serde_json::to_vec(&(path, entry))?).hex().into_bytes())
 }
 
 impl Writer<'_> {
@@ -41,15 +41,15 @@ impl Writer<'_> {
             let owner =
                 replaced.as_ref().map_or_else(|| self.owners.get(&step.path, self.user), Owner::of);
             if replaced.is_some() {
-                let kept = kept_name(step, record.received.get(&step.path))?;
+                let kept = kept_name(&step.path, record.received.get(&step.path))?;
                 self.top.parent_of(&step.path)?.link(step.path.name(), self.objects, &kept)?;
             }
-            let kept = kept_name(step, step.wanted)?;
+            let kept = kept_name(&step.path, step.wanted)?;
             let is_kept = self.objects.metadata(&kept)?.is_some_and(|found| found.is_file());
             match wanted {
                 Entry::Directory { .. } => {}
                 Entry::Link { target } => incoming.create_link(&name, &target.0, owner)?,
-                Entry::File { .. } if is_kept => self.objects.rename(&kept, &incoming, &name)?,
+                Entry::File { .. } if is_kept => self.objects.link(&kept, &incoming, &name)?,
                 Entry::File { mode, content } => {
                     let object = content.digest.hex().into_bytes();
                     let mut input = self.objects.file(&object)?.take(content.size);
@@ -80,6 +80,7 @@ impl Writer<'_> {
             match self.carry_out(step, incoming, number) {
                 Ok(true) if step.action == Action::Write => {
                     record.note_written(&step.path, step.wanted);
+                    self.objects.remove_tree(&kept_name(&step.path, step.wanted)?)?;
                 }
                 Ok(true) => record.note_found(&step.path, step.wanted),
                 Err(error) if error.kind() != ErrorKind::NotADirectory => return Err(error),

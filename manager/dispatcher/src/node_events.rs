@@ -65,11 +65,8 @@ pub(crate) async fn events_stored(events: &mut Option<PendingEvents>) -> Result<
     let written = (&mut pending.written).await;
     let sequence = pending.sequence;
     *events = None;
-    match written {
-        Ok(Ok(())) => Ok(sequence),
-        Ok(Err(error)) => Err(write_failure_status(error)),
-        Err(_) => Err(Status::unavailable("the manager lost leadership")),
-    }
+    let written = written.map_err(|_| Status::unavailable("the manager lost leadership"))?;
+    written.map(|()| sequence).map_err(write_failure_status)
 }
 
 /// Attributes an event to the reporting node and limits its size. `None` if it stays too large, or

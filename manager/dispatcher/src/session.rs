@@ -562,11 +562,8 @@ async fn statuses_stored(batch: &mut Option<(u64, Written)>) -> Result<u64, Stat
     let result = written.await;
     let sequence = *sequence;
     *batch = None;
-    match result {
-        Ok(Ok(())) => Ok(sequence),
-        Ok(Err(error)) => Err(write_failure_status(error)),
-        Err(_) => Err(Status::unavailable("the manager lost leadership")),
-    }
+    let result = result.map_err(|_| Status::unavailable("the manager lost leadership"))?;
+    result.map(|()| sequence).map_err(write_failure_status)
 }
 
 /// A session ID for comparing the logs of both sides.

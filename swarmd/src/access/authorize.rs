@@ -1,10 +1,9 @@
-//! The callers of each RPC, also as a table for the documentation, and the status of certificates.
+//! The callers of each RPC, and the status of certificates.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use manager::store::{State, Store};
-use transport::authorize::{Caller, Rule};
+use transport::authorize::Rule;
 use transport::identity::{BACKDATE, PeerCertificate};
 use transport::tls::{CertificateStatus, Registry};
 use types::NodeRole;
@@ -52,34 +51,6 @@ pub(crate) fn certificate_status(state: &State, peer: &PeerCertificate) -> Certi
             Some(_) | None => CertificateStatus::Removed,
         },
     }
-}
-
-/// The table in `docs/reference/rpcs.md`, with a row for each service and group of callers.
-#[must_use]
-pub fn rpc_table_markdown() -> String {
-    // Each row has a service and its callers, and the methods to which they apply.
-    let mut rows: Vec<((&str, &[Caller]), Vec<_>)> = vec![];
-    for (path, callers) in rules() {
-        // `/swarm.raft.v1.Raft/Vote` has the service `Raft`.
-        let short_name = path.rsplit('.').next().unwrap_or(path);
-        let (service, method) = short_name.split_once('/').expect("RPC paths end with a method");
-        match rows.iter_mut().find(|(key, _)| *key == (service, callers)) {
-            Some((_, methods)) => methods.push(format!("`{method}`")),
-            None => rows.push(((service, callers), vec![format!("`{method}`")])),
-        }
-    }
-    let mut text = String::from("| service | callers | RPCs |\n|---|---|---|\n");
-    for ((service, callers), methods) in rows {
-        let names = callers.iter().map(name_without_article).collect::<Vec<_>>().join(", ");
-        let rpcs = methods.join(", ");
-        writeln!(text, "| `{service}` | {names} | {rpcs} |").expect("strings accept all text");
-    }
-    text
-}
-
-fn name_without_article(caller: &Caller) -> String {
-    let name = caller.to_string();
-    name.strip_prefix("a ").unwrap_or(&name).to_owned()
 }
 
 #[cfg(test)]

@@ -153,10 +153,5 @@ async fn remove_all(
             remove(&connection, &container, anonymous).await
         });
     }
-    let mut errors = vec![];
-    while let Some(joined) = removals.join_next().await {
-        let result = joined.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
-        errors.extend(result.err());
-    }
-    Error::join(errors)
+    Error::join(removals.join_all().await.into_iter().filter_map(Result::err).collect())
 }

@@ -71,12 +71,7 @@ pub(super) async fn print(
             read(&connection, &id, options, print_line).await
         });
     }
-    let mut errors = vec![];
-    while let Some(joined) = readers.join_next().await {
-        let result = joined.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
-        errors.extend(result.err());
-    }
-    Error::join(errors)
+    Error::join(readers.join_all().await.into_iter().filter_map(Result::err).collect())
 }
 
 /// Prints the output of a container after `prefix`, across restarts, until it stays stopped or

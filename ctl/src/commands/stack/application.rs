@@ -61,9 +61,8 @@ pub(crate) struct DeployApplication {
     /// Save the data before a release with a pause of up to 60 s, or save none [default: all, within 10 s]
     #[arg(long, value_enum, value_name = "WHICH")]
     save_data: Option<SaveData>,
-    /// Do not ask before many files are sent, or files on a node are replaced
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    question: Question,
     #[command(flatten)]
     objections: StopAnyway,
     #[command(flatten)]
@@ -75,7 +74,7 @@ impl DeployApplication {
         let ending =
             if self.plan.plan { Ending::Plan(&self.plan) } else { Ending::Result(&self.waiting) };
         let deployment = Deployment {
-            question: if self.yes { Question::Never } else { Question::AboutFiles },
+            question: self.question,
             saving: self.save_data.unwrap_or(SaveData::Usual),
             objections: self.objections,
             ending,

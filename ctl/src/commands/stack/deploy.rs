@@ -31,21 +31,23 @@ pub(crate) struct Deploy {
     deploy: DeployFlags,
     #[command(flatten)]
     wait: WaitFlags,
-    /// Do not ask before many files are sent, or files on a node are replaced
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    question: Question,
 }
 
 impl Deploy {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let deployment = Deployment {
-            question: if self.yes { Question::Never } else { Question::AboutFiles },
-            saving: SaveData::None,
-            objections: StopAnyway::default(),
-            ending: Ending::Docker(self.wait),
-        };
-        let choice = Choice::StoredOr(Rules::Docker);
-        let files = FileSource::new(host, &self.deploy, choice);
-        deployment.run(Source::Files(files)).await
+        run_as_docker(host, &self.deploy, self.question, Ending::Docker(self.wait)).await
     }
+}
+
+pub(super) async fn run_as_docker(
+    host: &Host,
+    flags: &DeployFlags,
+    question: Question,
+    ending: Ending<'_>,
+) -> Result<(), Error> {
+    let (saving, objections) = (SaveData::None, StopAnyway::default());
+    let files = FileSource::new(host, flags, Choice::StoredOr(Rules::Docker));
+    Deployment { question, saving, objections, ending }.run(Source::Files(files)).await
 }

@@ -118,7 +118,7 @@ impl Deployment<'_> {
         let mut kinds = RiskKinds::unaccepted(&plan.changes.risks);
         kinds.0.extend(file_risks.iter().any(is_leak).then_some(RiskKind::PrivateFile));
         consent::require(&draft.connection, &kinds, "nothing was deployed").await?;
-        if self.question == Question::AboutFiles && !file_risks.iter().all(is_leak) {
+        if !self.question.yes && !file_risks.iter().all(is_leak) {
             confirm_files().await?;
         }
         Ok(())

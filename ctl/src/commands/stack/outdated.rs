@@ -60,9 +60,8 @@ pub(crate) struct Outdated {
     /// Save the data before the update with a pause of up to 60 s, or save none [default: all, within 10 s]
     #[arg(long, value_enum, value_name = "WHICH")]
     save_data: Option<SaveData>,
-    /// Do not ask if the update has a risk
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    question: Question,
     #[command(flatten)]
     objections: StopAnyway,
     #[command(flatten)]
@@ -88,7 +87,7 @@ impl Outdated {
         }
         let plan = PlanFlags { plan: self.plan, format: self.format, show_values: false };
         let deployment = Deployment {
-            question: if self.yes { Question::Never } else { Question::AboutFiles },
+            question: self.question,
             saving: self.save_data.unwrap_or(SaveData::Usual),
             objections: self.objections,
             ending: if self.plan { Ending::Plan(&plan) } else { Ending::Result(&self.waiting) },

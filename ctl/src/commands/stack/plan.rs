@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use clap::Args;
 use ctl_client::connection::connect::Host;
 use ctl_client::error::Error;
-use ctl_client::objections::StopAnyway;
 use ctl_client::output;
 use ctl_client::output::change_plan::PlanFlags;
 use ctl_client::output::format::{Format, json, print_objects};
@@ -14,16 +13,14 @@ use report::changes::IMAGE_FIELD;
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 use types::deployer::PENDING_BUILD_LABEL as BUILD_LABEL;
-use types::stack::Rules;
 
 use super::builds::Unbuilt;
-use super::checkout::FileSource;
-use super::deployment::{Deployment, Ending};
-use super::draft::{self, Draft, Source};
+use super::deploy::run_as_docker;
+use super::deployment::Ending;
+use super::draft::{self, Draft};
 use super::question::Question;
 use super::request::DeployFlags;
 use super::saving::{SaveData, Tense};
-use super::stored::Choice;
 
 const FILES_SHOWN_MAX: usize = 50;
 
@@ -46,15 +43,7 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let flags = PlanFlags { plan: true, format: self.format, show_values: self.show_values };
-        let deployment = Deployment {
-            question: Question::Never,
-            saving: SaveData::None,
-            objections: StopAnyway::default(),
-            ending: Ending::Plan(&flags),
-        };
-        let choice = Choice::StoredOr(Rules::Docker);
-        let files = FileSource::new(host, &self.deploy, choice);
-        deployment.run(Source::Files(files)).await
+        run_as_docker(host, &self.deploy, Question { yes: true }, Ending::Plan(&flags)).await
     }
 }
 

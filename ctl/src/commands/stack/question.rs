@@ -5,11 +5,11 @@ use std::io::IsTerminal as _;
 use ctl_client::error::Error;
 use ctl_client::output;
 
-/// Whether a deployment asks before it sends many files, or replaces some.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Question {
-    Never,
-    AboutFiles,
+#[derive(clap::Args, Clone, Copy, Debug)]
+pub(super) struct Question {
+    /// Do not ask before many files are sent, or files on a node are replaced
+    #[arg(short, long)]
+    pub(super) yes: bool,
 }
 
 /// Fails unless the user agrees to send the files that were just named.

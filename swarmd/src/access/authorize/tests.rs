@@ -1,9 +1,11 @@
 //! The rules are complete, strict and documented, and the cluster state can revoke certificates.
 
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 
 use manager::store::testing::LocalProposer;
 use manager::store::{Action, Propose as _};
+use transport::authorize::Caller;
 use transport::identity::{ClientIdentity, NodeIdentity};
 use types::access::{Access, Client, ClientRole};
 use types::{ClientId, Cluster, ClusterId, ClusterSpec, NodeId, Timestamp};
@@ -190,4 +192,31 @@ fn without_cluster_state_only_node_certificates_are_accepted() {
     assert_eq!(certificate_status(&state, &manager), CertificateStatus::Good);
     let operator = client(ClientRole::Operator, READER_CLIENT);
     assert_eq!(certificate_status(&state, &operator), CertificateStatus::Removed);
+}
+
+/// The table in `docs/reference/rpcs.md`, with a row for each service and group of callers.
+fn rpc_table_markdown() -> String {
+    // Each row has a service and its callers, and the methods to which they apply.
+    let mut rows: Vec<((&str, &[Caller]), Vec<_>)> = vec![];
+    for (path, callers) in rules() {
+        // `/swarm.raft.v1.Raft/Vote` has the service `Raft`.
+        let short_name = path.rsplit('.').next().unwrap_or(path);
+        let (service, method) = short_name.split_once('/').expect("RPC paths end with a method");
+        match rows.iter_mut().find(|(key, _)| *key == (service, callers)) {
+            Some((_, methods)) => methods.push(format!("`{method}`")),
+            None => rows.push(((service, callers), vec![format!("`{method}`")])),
+        }
+    }
+    let mut text = String::from("| service | callers | RPCs |\n|---|---|---|\n");
+    for ((service, callers), methods) in rows {
+        let names = callers.iter().map(name_without_article).collect::<Vec<_>>().join(", ");
+        let rpcs = methods.join(", ");
+        writeln!(text, "| `{service}` | {names} | {rpcs} |").expect("strings accept all text");
+    }
+    text
+}
+
+fn name_without_article(caller: &Caller) -> String {
+    let name = caller.to_string();
+    name.strip_prefix("a ").unwrap_or(&name).to_owned()
 }

@@ -26,9 +26,9 @@ impl ImageStore {
             .map_err(Error::failed_to("write", &path))?;
         let mut state = self.dir.state();
         if state.additions != additions_before {
-            // The sync may have missed the files of an image that was added meanwhile. Adding it
-            // has notified the watchers of the store, so the daemon calls this function again.
-            return Ok(());
+            // The sync may have missed the files of an image that was added meanwhile.
+            drop(state);
+            return self.sync();
         }
         let mut database = state.database.clone();
         database.unsynced = Unsynced::default();

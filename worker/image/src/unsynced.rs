@@ -1,8 +1,8 @@
 //! New layers, whose files may not be on disk yet.
 //!
 //! Syncing them to disk takes about as long as unpacking them. New images can therefore be used at
-//! once, and the daemon syncs them in the background. If the power fails before the sync, opening
-//! the store removes these images, because their files can be incomplete.
+//! once, and the daemon syncs them in the background. Commands that create an image wait for that.
+//! After an earlier power failure, opening the store removes the images, which can be incomplete.
 
 use std::collections::BTreeSet;
 

@@ -96,3 +96,14 @@ fn built_service_runs_again_after_its_node_loses_power() {
         wait_for_copies(&lab, id, 3);
     }
 }
+
+/// After a power failure, the store removes the images that it lists as `unsynced`.
+#[test]
+fn build_ends_with_its_image_on_the_disk() {
+    let Some(mut lab) = harness::lab() else { return };
+    lab.form_swarm(1, 0).unwrap();
+    let id = build_web(&lab, 0, "1");
+    let list = lab.node(0).state_dir().join("images/repositories.json");
+    let list = std::fs::read_to_string(list).unwrap();
+    assert!(list.contains(&id) && !list.contains("unsynced"), "{list}");
+}

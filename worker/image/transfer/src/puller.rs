@@ -54,6 +54,7 @@ use self::from_registry::Lookup;
 pub use self::plugins::RemotePlugin;
 pub use self::trust::Untrusted;
 use crate::chunks;
+use crate::image_sync::sync_or_log;
 use crate::limits::KeyedSemaphore;
 use crate::pull_error::{PullError, with_causes};
 use crate::transfer::{LayerStream, Peer, PeerDialer};
@@ -225,10 +226,14 @@ impl ImagePuller {
         Box::pin(self.pull_for(WantedImage::Other(task, name), Lookup::Patient)).await
     }
 
-    /// Waits a moment until the managers know the new tags of these images, so that the next
-    /// deployment of a user finds them.
-    #[boxed::future]
+    /// Syncs images that no registry can return after a power failure, and announces their tags.
     pub async fn announce(&self, ids: &[ImageId]) {
+        tokio::join!(sync_or_log(self.shared.images.clone()), self.await_tags(ids));
+    }
+
+    /// Waits a moment until the managers know the new tags, so that the next deployment finds them.
+    #[boxed::future]
+    async fn await_tags(&self, ids: &[ImageId]) {
         let Some(sources) = self.shared.sources.borrow().clone() else { return };
         let store = self.shared.images.clone();
         let mut images = blocking(move || store.list()).await;
@@ -252,7 +257,7 @@ impl ImagePuller {
         let name = name.clone().with_default_tag();
         let _pull = self.shared.pulls.acquire(&name).await;
         let id = self.pull_from_registry(&name, credentials, progress).await?;
-        self.announce(&[id]).await;
+        self.await_tags(&[id]).await;
         // Fetches a signature now, while the user's credentials are available. An error is ignored,
         // because the image is verified again when it is used.
         let no_index = None;

@@ -188,9 +188,8 @@ impl State {
             let contents = listing.contents().map(|content| content.digest);
             used.extend(contents.chain([digest]).map(|digest| digest.hex().into_bytes()));
             let mut running = self.record.tasks.iter().filter_map(|task| task.version);
-            let is_mounted = running.any(|version| version.listing == digest);
-            for (path, entry) in listing.0.iter().filter(|_| is_mounted) {
-                used.insert(kept_name(path, Some(entry))?);
+            if running.any(|version| version.listing == digest) {
+                used.extend(listing.0.iter().map(|(path, entry)| kept_name(path, Some(entry))));
             }
         }
         for name in self.objects.names()?.collect::<io::Result<Vec<_>>>()? {

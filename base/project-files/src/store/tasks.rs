@@ -14,7 +14,7 @@ use types::TaskId;
 
 use super::dir::{DIRECTORY_MODE, Dir};
 use super::plan::{self, Action};
-use super::write::Writer;
+use super::write::{Writer, kept_name};
 use super::{FILES, FileStore, Mounter, State};
 use crate::owners::Owners;
 use crate::path::INCOMING;
@@ -44,6 +44,10 @@ impl FileStore {
         }
         state.record.tasks.retain(|other| other.task != mounter.task && is_active(other.task));
         state.record.tasks.push(mounter.clone());
+        // An accepted overwrite brings the project's content, and not an earlier inode.
+        for (path, entry) in &state.record.overwrites {
+            state.objects.remove_tree(&kept_name(path, entry.as_ref())).map_err(failed())?;
+        }
         let top = self.switch(&mut state, mounter, listing.as_ref()).map_err(failed())?;
         for path in paths {
             // A file or a link at the path is left to the runtime, which mounts or refuses it.
@@ -79,7 +83,16 @@ impl FileStore {
                 && !others.iter().any(|other| state.is_current(other))
             {
                 let listing = state.listing_of(latest)?;
+                let accepted = state.record.overwrites.clone();
+                // `latest` still writes to its single files, so they replace those of the ended task.
+                for path in listing.iter().flat_map(Listing::roots) {
+                    let entry = listing.as_ref().and_then(|listing| listing.0.get(path));
+                    if state.objects.metadata(&kept_name(path, entry))?.is_some() {
+                        state.record.overwrites.insert(path.clone(), entry.cloned());
+                    }
+                }
                 self.switch(&mut state, latest, listing.as_ref())?;
+                state.record.overwrites = accepted;
             }
             state.save()
         };

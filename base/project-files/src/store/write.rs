@@ -25,8 +25,9 @@ pub(super) struct Writer<'a> {
 
 /// The object that keeps the inode of a replaced file. A task that mounts this single file can
 /// still write to that inode, so a rollback must return it, and not a copy.
-pub(super) fn kept_name(path: &FilePath, entry: Option<&Entry>) -> io::Result<Vec<u8>> {
-    Ok(oci::Digest::of(&serde_json::to_vec(&(path, entry))?).hex().into_bytes())
+pub(super) fn kept_name(path: &FilePath, entry: Option<&Entry>) -> Vec<u8> {
+    let json = serde_json::to_vec(&(path, entry)).expect("paths and entries are valid JSON");
+    oci::Digest::of(&json).hex().into_bytes()
 }
 
 impl Writer<'_> {
@@ -41,10 +42,10 @@ impl Writer<'_> {
             let owner =
                 replaced.as_ref().map_or_else(|| self.owners.get(&step.path, self.user), Owner::of);
             if replaced.is_some() {
-                let kept = kept_name(&step.path, record.received.get(&step.path))?;
+                let kept = kept_name(&step.path, record.received.get(&step.path));
                 self.top.parent_of(&step.path)?.link(step.path.name(), self.objects, &kept)?;
             }
-            let kept = kept_name(&step.path, step.wanted)?;
+            let kept = kept_name(&step.path, step.wanted);
             let is_kept = self.objects.metadata(&kept)?.is_some_and(|found| found.is_file());
             match wanted {
                 Entry::Directory { .. } => {}
@@ -80,7 +81,7 @@ impl Writer<'_> {
             match self.carry_out(step, incoming, number) {
                 Ok(true) if step.action == Action::Write => {
                     record.note_written(&step.path, step.wanted);
-                    self.objects.remove_tree(&kept_name(&step.path, step.wanted)?)?;
+                    self.objects.remove_tree(&kept_name(&step.path, step.wanted))?;
                 }
                 Ok(true) => record.note_found(&step.path, step.wanted),
                 Err(error) if error.kind() != ErrorKind::NotADirectory => return Err(error),

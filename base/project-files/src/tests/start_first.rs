@@ -72,3 +72,40 @@ fn deployment_of_an_earlier_content_gets_no_inode_of_an_ended_task() {
     world.deploy();
     assert_eq!(world.read("conf"), "1");
 }
+
+#[test]
+fn survivor_gets_its_single_file_back_but_shares_a_directory() {
+    for (mount, expected) in [("conf", "1 old"), ("", "failed")] {
+        let mut world = World::new(&[mount]);
+        world.write("laptop/conf", "1");
+        world.deploy();
+        let mounted = fs::File::options().write(true).open(world.at("node/files/conf")).unwrap();
+        world.write("laptop/conf", "2");
+        world.deploy();
+        world.write("node/files/conf", "failed");
+        world.store.end(task(2).id, &|_| true).unwrap();
+        mounted.write_all_at(b" old", 1).unwrap();
+        assert_eq!(world.read("conf"), expected);
+    }
+}
+
+/// Each task writes to the file, and the first one is still there at the end.
+#[test]
+fn accepted_overwrite_brings_the_content_of_the_project() {
+    for (last, has_second_failed) in [("1", false), ("3", false), ("3", true)] {
+        let mut world = World::new(&["conf"]);
+        world.if_changed = IfChanged::Overwrite;
+        for text in ["1", "2"] {
+            world.write("laptop/conf", text);
+            world.deploy();
+            world.write("node/files/conf", "written");
+        }
+        world.write("laptop/conf", last);
+        let versions = world.stage().unwrap();
+        if has_second_failed {
+            world.store.end(task(2).id, &|_| true).unwrap();
+        }
+        world.start(0, &versions).unwrap();
+        assert_eq!(world.read("conf"), last);
+    }
+}

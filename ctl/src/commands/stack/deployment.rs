@@ -89,7 +89,7 @@ impl Deployment<'_> {
             }
             let report = (saving != SaveData::None).then_some(&saved);
             if let Some(changes) = store(&draft, &plan, report).await? {
-                let result = self.wait(&draft, &changes).await;
+                let result = self.wait(&draft, &plan, &changes).await;
                 saving::warn_of_lost(&draft.connection, &saved.copies).await;
                 return result;
             }
@@ -124,7 +124,7 @@ impl Deployment<'_> {
         Ok(())
     }
 
-    async fn wait(&self, draft: &Draft, changes: &ChangePlan) -> Result<(), Error> {
+    async fn wait(&self, draft: &Draft, plan: &Plan, changes: &ChangePlan) -> Result<(), Error> {
         let Draft { connection, stack, .. } = draft;
         self.objections.apply(connection, changes.services()).await?;
         match self.ending {
@@ -133,11 +133,11 @@ impl Deployment<'_> {
                 if let Some(checkout) = &draft.checkout {
                     route::print_states(connection, &checkout.spec.services).await;
                 }
-                wait_until_usable(draft, flags, changes).await
+                wait_until_usable(draft, plan, flags, changes).await
             }
             Ending::Result(waiting) => {
                 let Some(flags) = waiting.flags(stack) else { return Ok(()) };
-                if let Err(error) = wait_until_usable(draft, flags, changes).await {
+                if let Err(error) = wait_until_usable(draft, plan, flags, changes).await {
                     return Err(saving::with_way_back(error, connection, stack).await);
                 }
                 let achieved = report::has_changes(changes).then_some(Achieved::Deployment);
@@ -209,6 +209,7 @@ fn outline(plan: &ChangePlan) -> Vec<(&str, ObjectEffect, Option<&FieldChange>)>
 #[boxed::local_future]
 async fn wait_until_usable(
     draft: &Draft,
+    plan: &Plan,
     flags: WaitFlags,
     changes: &ChangePlan,
 ) -> Result<(), Error> {
@@ -217,6 +218,7 @@ async fn wait_until_usable(
     // New images alone add no saved path and no route.
     let Some(checkout) = checkout else { return Ok(()) };
     if !flags.is_detached() {
+        plan.transfer.check_applied(connection).await?;
         backup::paths::print_new(connection, &checkout.spec.services, &checkout.deployed).await;
     }
     // A route is only usable once it has a certificate.

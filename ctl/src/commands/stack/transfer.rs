@@ -16,8 +16,8 @@ use compose::{MountedPath, Project};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::node;
-use ctl_client::output::human;
 use ctl_client::output::progress::Progress;
+use ctl_client::output::{self, human};
 use ctl_local::outgoing::{PrivateFiles, Verdict};
 use derive_more::Display;
 use project_files::Change;
@@ -183,7 +183,8 @@ impl Transfer {
         for volume in &mut self.volumes {
             let obstacle = match node_of(&volume.name) {
                 Some(node) if node.status.state != NodeState::Down => {
-                    volume.compare(connection, node, if_changed).await?;
+                    let compared = volume.compare(connection, node, if_changed).await;
+                    compared.map_err(|error| volume.failed(node, &error))?;
                     has_new_labels |= volume.label(&mut tasks).await?;
                     continue;
                 }
@@ -348,6 +349,23 @@ impl Transfer {
             volume.send(connection, &progress).await?;
         }
         Ok(())
+    }
+
+    /// Fails if the new tasks run without a file that was sent for them.
+    pub(super) async fn check_applied(&self, connection: &Connection) -> Result<(), Error> {
+        let mut skipped = vec![];
+        for volume in &self.volumes {
+            // The deployment has happened, even if the node no longer answers.
+            match volume.skipped(connection).await {
+                Ok(paths) => skipped.extend(paths),
+                Err(error) => output::warnings(&[format!("cannot check the new files: {error}")]),
+            }
+        }
+        let Some(paths) = enumeration(skipped.into_iter()) else { return Ok(()) };
+        Err(Error::Failed(format!(
+            "the new tasks run with the node's version of {paths}, which a container has changed \
+             during the deployment: deploy again to decide"
+        )))
     }
 }
 

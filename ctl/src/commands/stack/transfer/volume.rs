@@ -13,7 +13,7 @@ use ctl_local::outgoing::{Carrier, Outgoing, Private, PrivateFiles, Verdict, dec
 use failure::chain;
 use project_files::{Change, Comparison, FilePath, IfChanged, Source, Version};
 use types::container_spec::clean_path;
-use types::{Node, NodeId, TaskSpec};
+use types::{Node, TaskSpec};
 
 use super::FileVerdict;
 use super::Tasks;
@@ -37,8 +37,8 @@ pub(super) struct VolumeFiles {
     deployed: BTreeMap<String, Version>,
     /// The services that already mount the volume, without a version.
     without_files: BTreeSet<String>,
-    /// The ID and the hostname of the node that has answered with `comparison`.
-    node: Option<(NodeId, String)>,
+    /// The node that has answered with `comparison`.
+    node: Option<Node>,
     comparison: Comparison,
 }
 
@@ -292,7 +292,7 @@ impl VolumeFiles {
         let has_conflict =
             self.comparison.changes.values().any(|change| *change == Change::Conflict);
         self.source.offer.if_changed = if has_conflict { if_changed } else { IfChanged::Refuse };
-        self.node = Some((node.id, node.hostname()));
+        self.node = Some(node.clone());
         Ok(())
     }
 
@@ -304,9 +304,7 @@ impl VolumeFiles {
     ) -> Result<Comparison, Error> {
         let volumes = connection.on_node(node.id.as_str()).volumes()?;
         let call = async |requests| volumes.compare_files(requests).await;
-        let response = upload(&self.name, source, |_bytes| (), call)
-            .await
-            .map_err(|error| self.failed(&node.hostname(), &error))?;
+        let response = upload(&self.name, source, |_bytes| (), call).await?;
         Comparison::from_json(&response.comparison).map_err(|error| Error::Failed(chain(&error)))
     }
 
@@ -315,22 +313,36 @@ impl VolumeFiles {
         connection: &Connection,
         progress: &Progress,
     ) -> Result<(), Error> {
-        let Some((id, hostname)) = self.node.as_ref().filter(|_| !self.comparison.is_staged) else {
+        let Some(node) = self.node.as_ref().filter(|_| !self.comparison.is_staged) else {
             return Ok(());
         };
-        let volumes = connection.on_node(id.as_str()).volumes()?;
+        let volumes = connection.on_node(node.id.as_str()).volumes()?;
         let call = async |requests| volumes.stage_files(requests).await;
         let size = self.source.offer.attached_bytes();
         if size > SILENT_BYTES_MAX && !std::io::stderr().is_terminal() {
-            output::note(format!("Sending {} to node {hostname}", human::size(size)));
+            output::note(format!("Sending {} to node {}", human::size(size), node.hostname()));
         }
         let count = |bytes| progress.count("sending files", bytes);
         let staged = upload(&self.name, &self.source, count, call).await;
-        staged.map(drop).map_err(|error| self.failed(hostname, &error))
+        staged.map(drop).map_err(|error| self.failed(node, &error))
     }
 
-    fn failed(&self, hostname: &str, error: &Error) -> Error {
-        let name = &self.name;
+    /// The files that the tasks have not replaced, because a container has changed them meanwhile.
+    pub(super) async fn skipped(&self, connection: &Connection) -> Result<Vec<String>, Error> {
+        let planned = &self.comparison.changes;
+        let Some(node) = self.node.as_ref().filter(|_| !planned.is_empty()) else {
+            return Ok(vec![]);
+        };
+        // The node has all contents now.
+        let mut source = self.source.clone();
+        source.offer.adapt(&Comparison::default());
+        let mut left = self.request_comparison(connection, node, &source).await?.changes;
+        left.retain(|path, now| *now == Change::Conflict && planned.get(path) != Some(now));
+        Ok(left.keys().map(|path| self.show(path)).collect())
+    }
+
+    pub(super) fn failed(&self, node: &Node, error: &Error) -> Error {
+        let (name, hostname) = (&self.name, node.hostname());
         Error::Failed(format!(
             "nothing was deployed, because node {hostname} has not received the files of volume \
              {name}: {error}"

@@ -150,3 +150,49 @@ fn worker_with_the_image_of_a_server_awaits_no_port() {
     assert!(progress.contains("Stack shop is deployed"), "{progress}");
     assert!(!progress.contains("shop_worker: 0 of 1 tasks, starts within"), "{progress}");
 }
+
+/// The update of `web` waits until the new task of `gate` is healthy.
+const WITH_GATE: &str = "
+x-common: &common
+  image: busybox:1
+  stop_signal: SIGKILL
+  deploy: {update_config: {order: stop-first, monitor: 0s}}
+services:
+  gate:
+    <<: *common
+    environment: {STATE: open}
+    healthcheck:
+      test: [CMD, busybox, sh, -c, 'test $$STATE = open -o -e /tmp/open']
+      interval: 100ms
+      start_period: 1h
+  web:
+    <<: *common
+    depends_on: {gate: {condition: service_healthy}}
+    volumes: ['./conf:/conf']
+";
+
+#[test]
+fn deployment_fails_if_a_container_changes_the_edited_file_meanwhile() {
+    let Some(mut lab) = harness::has_containers().then(harness::lab).flatten() else { return };
+    lab.form_swarm(1, 0).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let shell = |task: &str, script: &str| {
+        let args = ["exec", task, "busybox", "sh", "-ec", script];
+        harness::wait_ok(script, || lab.node(0).ctl(&args))
+    };
+    laptop.write("compose.yaml", WITH_GATE);
+    laptop.write("conf", "one\n");
+    laptop.run(DEPLOY);
+    laptop.write("compose.yaml", &WITH_GATE.replace("STATE: open", "STATE: closed"));
+    laptop.write("conf", "two\n");
+    std::thread::scope(|scope| {
+        scope.spawn(|| laptop.refuses(DEPLOY, "run with the node's version of ./conf"));
+        shell("shop_gate.1", "test $STATE = closed");
+        shell("shop_web.1", "echo saved > /conf");
+        shell("shop_gate.1", "touch /tmp/open");
+    });
+    assert_eq!(shell("shop_web.1", "cat /conf"), "saved\n");
+    laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));
+    assert_eq!(shell("shop_web.1", "cat /conf"), "two\n");
+}

@@ -47,7 +47,8 @@ pub(super) async fn run_as_docker(
     question: Question,
     ending: Ending<'_>,
 ) -> Result<(), Error> {
-    let (saving, objections) = (SaveData::None, StopAnyway::default());
+    let saving = SaveData::None;
+    let objections = StopAnyway::default();
     let files = FileSource::new(host, flags, Choice::StoredOr(Rules::Docker));
     Deployment { question, saving, objections, ending }.run(Source::Files(files)).await
 }

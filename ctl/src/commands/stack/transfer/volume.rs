@@ -342,7 +342,8 @@ impl VolumeFiles {
     }
 
     pub(super) fn failed(&self, node: &Node, error: &Error) -> Error {
-        let (name, hostname) = (&self.name, node.hostname());
+        let name = &self.name;
+        let hostname = node.hostname();
         Error::Failed(format!(
             "nothing was deployed, because node {hostname} has not received the files of volume \
              {name}: {error}"

@@ -10,6 +10,7 @@ use harness::{Node, TIMEOUT};
 use super::application::PROGRAM;
 use super::cluster::Cluster;
 use super::machine::{path_in, tree};
+use super::wiki::WAITING;
 use crate::history::Resource;
 
 /// The name of each resource, and its tolerated growth. A worker that became a manager or the
@@ -98,8 +99,8 @@ fn count_resources(node: &Node) -> Result<Counts> {
     // The cache of builds, the logs of removed tasks and the one file that lists removed volumes stay
     // by design.
     let state = node.state_dir();
-    let kept =
-        ["worker/builds", "worker/kept-logs", "volumes/.removed.json"].map(|path| state.join(path));
+    let kept = ["worker/builds", "worker/kept-logs", "volumes/.removed.json"];
+    let kept = Vec::from_iter(kept.iter().chain(&WAITING).map(|path| state.join(path)));
     // A node creates these directories when it first needs them. Only their content can leak.
     let fixed =
         [".kept", ".tasks", ".trash", ".waiting"].map(|name| state.join("volumes").join(name));

@@ -25,6 +25,10 @@ use super::clients;
 use super::cluster::Cluster;
 use crate::history::WikiVisit;
 
+/// Where sent files wait for their volumes, in the state of a node. They stay for 35 days if the
+/// volumes move away during a deployment, which the managers then refuse.
+pub(super) const WAITING: [&str; 2] =
+    ["volumes/.waiting/wiki.dir.data", "volumes/.waiting/wiki.files"];
 const PORT: u16 = 8081;
 const EDITION_PAUSE: Duration = Duration::from_secs(6);
 const VISIT_PAUSE: Duration = Duration::from_millis(500);
@@ -50,6 +54,10 @@ impl<'a> Author<'a> {
         fs::create_dir_all(author.dir.join("data/pages"))?;
         fs::write(author.dir.join("compose.yaml"), include_str!("wiki.yaml"))?;
         cluster.retry(TIMEOUT, || author.publish_and_verify())?;
+        for node in cluster.lab().nodes() {
+            let waits = WAITING.iter().any(|path| node.state_dir().join(path).exists());
+            ensure!(!waits, "files still wait on {} after the first deployment", node.name());
+        }
         Ok(author)
     }
 

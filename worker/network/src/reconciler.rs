@@ -496,7 +496,9 @@ impl Reconciler {
             return Ok(Vec::new());
         }
         self.is_shortcut_outdated = true;
-        let rejections = self.links.apply(changes, running)?;
+        let mut rejections = self.links.apply(changes, running)?;
+        // A TAP device can end with its process at any time. The next plan is made without it.
+        rejections.retain(|rejection| !rejection.lacks_tap());
         self.ignore_notifications();
         for rejection in &rejections {
             self.journal.change_failed(rejection);

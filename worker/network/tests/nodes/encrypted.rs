@@ -90,6 +90,17 @@ fn blocks_plaintext(lab: &Lab, vni: u32) -> bool {
     sent.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
+/// Waits until node 0 reports a problem, which must be the missing TAP device of [`VNI`].
+async fn await_missing_device(lab: &Lab) {
+    let start = std::time::Instant::now();
+    let mut problems = Vec::new();
+    while problems.is_empty() {
+        assert!(start.elapsed() < TIMEOUT, "no problem is reported");
+        problems = lab.daemon(0).verify().await.unwrap().unrepaired;
+    }
+    assert_eq!(problems, [format!("encrypted network has no tunnel device: sw-t{VNI}")]);
+}
+
 fn add_encrypted(lab: &mut Lab, subnets: &[&str]) -> NetworkId {
     lab.add_overlay_with(subnets, |spec| spec.encrypted = true)
 }
@@ -155,12 +166,7 @@ async fn encrypted_network_needs_its_tunnel_and_survives_restarts_and_damage() {
 
     // The tunnel process is replaced: its device is created again and attached to the bridge.
     processes.stop(0);
-    // Waits until the missing device is the only problem that the daemon reports.
-    let mut differences: Vec<String> = Vec::new();
-    while differences.is_empty() || !differences.iter().all(|text| text.contains(&device)) {
-        differences = lab.daemon(0).verify().await.unwrap().unrepaired;
-    }
-    assert_eq!(differences, [format!("encrypted network has no tunnel device: {device}")]);
+    await_missing_device(&lab).await;
     assert!(is_cut_off(&lab));
     processes.restart(&lab, 0);
     processes.connect_tunnels(&lab).await;
@@ -180,6 +186,27 @@ async fn encrypted_network_needs_its_tunnel_and_survives_restarts_and_damage() {
         assert!(counts.repairs[&kind] > 0, "{counts:?}");
     }
     assert_eq!(counts.refusals, 0, "the kernel has accepted all changes");
+}
+
+#[tokio::test]
+async fn tunnel_process_can_end_during_a_pass() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::with_nodes(2, Underlay::Ipv4);
+    let web = add_encrypted(&mut lab, &["10.0.1.0/24"]);
+    lab.run_task(0, &[(web, "10.0.1.5/24")]).await;
+    lab.run_task(1, &[(web, "10.0.1.6/24")]).await;
+    let mut processes = TunnelProcesses::start(&lab);
+    for _ in 0..30 {
+        processes.connect_tunnels(&lab).await;
+        let tunnel = processes.0[0].take();
+        let ending = std::thread::spawn(move || drop(tunnel));
+        await_missing_device(&lab).await;
+        ending.join().unwrap();
+        processes.restart(&lab, 0);
+    }
+    assert_eq!(lab.daemon(0).counts().refusals, 0);
 }
 
 /// Without tasks on the node there are no tunnels, but plaintext stays blocked as long as the

@@ -167,7 +167,7 @@ impl Images {
     pub async fn tag(&self, key: String, name: Reference) -> Result<(), Error> {
         let id = self.resolve(&key)?;
         self.with_store(move |store| store.tag(&key, name)).await?;
-        self.puller.announce(&[id]).await;
+        self.puller.announce(&[id]).await?;
         Ok(())
     }
 

@@ -66,7 +66,7 @@ impl Builder {
             tracing::warn!(error = failure::chain(&error), "failed to save the build cache");
         }
         if let Ok(Built { image: Some(id), .. }) = &built {
-            self.resources.puller.announce(&[*id]).await;
+            self.resources.puller.announce(&[*id]).await?;
         }
         built
     }

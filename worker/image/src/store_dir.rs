@@ -33,6 +33,7 @@ use crate::staging::{StagedLayer, Staging, create_directory};
 pub(crate) struct StoreDir {
     dir: PathBuf,
     state: Mutex<StoreState>,
+    pub(crate) syncing: Mutex<()>,
     pub(crate) receiving: Receiving,
     pub(crate) room: Room,
     /// Notified of changes of the database.
@@ -41,12 +42,13 @@ pub(crate) struct StoreDir {
     _lock: File,
 }
 
+#[derive(Default)]
 pub(crate) struct StoreState {
     pub(crate) database: Database,
     /// Number of running operations that protect each layer from removal.
     pub(crate) pins: HashMap<Digest, usize>,
-    /// Counts the calls of `add_staged`, so that a background sync notices layers added during it.
-    pub(crate) additions: u64,
+    /// The layers that were added after the latest sync began, which may have missed their files.
+    pub(crate) added_during_sync: Vec<Digest>,
 }
 
 /// An empty directory, which overlayfs mounts for an image without layers.
@@ -71,7 +73,8 @@ impl StoreDir {
         }
         let store = Self {
             dir: dir.to_owned(),
-            state: Mutex::new(StoreState { database, pins: HashMap::new(), additions: 0 }),
+            state: Mutex::new(StoreState { database, ..StoreState::default() }),
+            syncing: Mutex::default(),
             receiving: Receiving::default(),
             room: Room::default(),
             changed: watch::Sender::default(),
@@ -167,7 +170,7 @@ impl StoreDir {
         }
         // Until these layers are flushed to disk, a power failure removes their images.
         database.unsynced.add(layers.iter().map(|layer| layer.digest));
-        state.additions += 1;
+        state.added_during_sync.extend(layers.iter().map(|layer| layer.digest));
         for image in &mut images {
             add_image(&mut database, image);
         }

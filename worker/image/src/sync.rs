@@ -2,7 +2,6 @@
 
 use std::fs::File;
 
-use crate::unsynced::Unsynced;
 use crate::{Error, ImageStore};
 
 impl ImageStore {
@@ -13,25 +12,20 @@ impl ImageStore {
     pub fn sync(&self) -> Result<(), Error> {
         // Any directory of the store identifies its file system.
         let path = self.dir.tmp();
-        let additions_before = {
-            let state = self.dir.state();
-            if state.database.unsynced.is_empty() {
-                return Ok(());
-            }
-            state.additions
-        };
+        let _alone = self.dir.syncing.lock();
+        let mut state = self.dir.state();
+        if state.database.unsynced.is_empty() {
+            return Ok(());
+        }
+        state.added_during_sync.clear();
+        drop(state);
         // Syncing the file system is faster than syncing each file.
         File::open(&path)
             .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
             .map_err(Error::failed_to("write", &path))?;
         let mut state = self.dir.state();
-        if state.additions != additions_before {
-            // The sync may have missed the files of an image that was added meanwhile.
-            drop(state);
-            return self.sync();
-        }
         let mut database = state.database.clone();
-        database.unsynced = Unsynced::default();
+        database.unsynced.layers.retain(|layer| state.added_during_sync.contains(layer));
         self.dir.write_silently(&mut state, database)
     }
 }

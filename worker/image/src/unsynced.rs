@@ -15,7 +15,7 @@ pub(crate) struct Unsynced {
     /// The boot during which they were added. If only the daemon crashes, the kernel still writes
     /// the files, so the layers only count as lost if the boot ID has changed.
     boot_id: String,
-    layers: BTreeSet<Digest>,
+    pub(crate) layers: BTreeSet<Digest>,
 }
 
 impl Unsynced {

@@ -90,7 +90,7 @@ impl Containers {
             ("imageRef", image_ref.unwrap_or_default()),
         ];
         self.report(task_id, "commit", &attributes).await;
-        self.puller.announce(&[image]).await;
+        self.puller.announce(&[image]).await?;
         Ok(image)
     }
 }

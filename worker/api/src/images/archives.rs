@@ -49,7 +49,7 @@ impl Images {
         });
         async move {
             let (loaded, skipped) = loading.await?;
-            puller.announce(&loaded.iter().map(|image| image.id).collect::<Vec<_>>()).await;
+            puller.announce(&loaded.iter().map(|image| image.id).collect::<Vec<_>>()).await?;
             Ok((loaded, skipped))
         }
     }
@@ -73,7 +73,7 @@ impl Images {
         });
         async move {
             let (loaded, skipped) = loading.await?;
-            puller.announce(&[loaded.id]).await;
+            puller.announce(&[loaded.id]).await?;
             Ok((loaded, skipped))
         }
     }
@@ -91,7 +91,7 @@ impl Images {
             on_thread(move || store.import(archive, name, changes, &mut |_progress| {}));
         async move {
             let id = importing.await?;
-            puller.announce(&[id]).await;
+            puller.announce(&[id]).await?;
             Ok(id)
         }
     }

@@ -16,12 +16,6 @@ const QUIET_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum delay of a sync while images keep changing.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) async fn sync_or_log(images: ImageStore) {
-    if let Err(error) = blocking(move || images.sync()).await {
-        tracing::error!(error = %with_causes(&error), "failed to write images to disk");
-    }
-}
-
 /// Rebuilds missing archives, then syncs the images after each change, until `stop` is cancelled.
 pub async fn sync_images(images: ImageStore, stop: CancellationToken) {
     let mut changes = images.watch();
@@ -30,7 +24,10 @@ pub async fn sync_images(images: ImageStore, stop: CancellationToken) {
         tracing::error!(error = %with_causes(&error), "failed to create archives of images");
     }
     loop {
-        sync_or_log(images.clone()).await;
+        let store = images.clone();
+        if let Err(error) = blocking(move || store.sync()).await {
+            tracing::error!(error = %with_causes(&error), "failed to write images to disk");
+        }
         tokio::select! {
             biased; // A pending change is still synced before the stop.
             Ok(()) = changes.changed() => {}

@@ -54,7 +54,6 @@ use self::from_registry::Lookup;
 pub use self::plugins::RemotePlugin;
 pub use self::trust::Untrusted;
 use crate::chunks;
-use crate::image_sync::sync_or_log;
 use crate::limits::KeyedSemaphore;
 use crate::pull_error::{PullError, with_causes};
 use crate::transfer::{LayerStream, Peer, PeerDialer};
@@ -227,8 +226,9 @@ impl ImagePuller {
     }
 
     /// Syncs images that no registry can return after a power failure, and announces their tags.
-    pub async fn announce(&self, ids: &[ImageId]) {
-        tokio::join!(sync_or_log(self.shared.images.clone()), self.await_tags(ids));
+    pub async fn announce(&self, ids: &[ImageId]) -> Result<(), image::Error> {
+        let store = self.shared.images.clone();
+        tokio::join!(blocking(move || store.sync()), self.await_tags(ids)).0
     }
 
     /// Waits a moment until the managers know the new tags, so that the next deployment finds them.

@@ -107,6 +107,22 @@ async fn errors_of_other_nodes_contain_their_cause() {
 }
 
 #[tokio::test]
+async fn new_image_is_an_error_until_it_is_on_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let puller = new_puller(dir.path());
+    let empty_archive: &[u8] = &[0; 1024];
+    let changes = image::ImportChanges::default();
+    let id = puller.shared.images.import(empty_archive, None, changes, &mut |_| {}).unwrap();
+    // The sync opens this directory.
+    let tmp = dir.path().join("tmp");
+    std::fs::remove_dir_all(&tmp).unwrap();
+    let error = puller.announce(&[id]).await.unwrap_err().to_string();
+    assert!(error.starts_with("failed to write"), "{error}");
+    std::fs::create_dir(&tmp).unwrap();
+    puller.announce(&[id]).await.unwrap();
+}
+
+#[tokio::test]
 async fn damaged_layers_are_downloaded_again() {
     if !test_machine::is_root_or_skip() {
         return;

@@ -1,5 +1,6 @@
 //! Deployments from a directory to a volume, without daemons.
 
+mod late_writes;
 mod start_first;
 
 use std::collections::BTreeMap;

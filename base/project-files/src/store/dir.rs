@@ -1,7 +1,7 @@
 //! Directories that containers can change at the same time. Each call takes one name in an open
 //! directory and follows no link, so nothing outside is read or written.
 
-use std::fs::{File, Metadata, Permissions};
+use std::fs::{File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::fs::{PermissionsExt as _, fchown};
@@ -103,12 +103,16 @@ impl Dir {
 
     /// Opens a regular file or a directory. A device is never opened, since that can have effects.
     pub(super) fn file(&self, name: &[u8]) -> io::Result<File> {
+        self.file_with(name, File::options().read(true))
+    }
+
+    pub(super) fn file_with(&self, name: &[u8], options: &OpenOptions) -> io::Result<File> {
         let handle = self.open_at(name, OFlags::PATH)?;
         let metadata = handle.metadata()?;
         if !metadata.is_file() && !metadata.is_dir() {
             return Err(io::Error::other("not a regular file"));
         }
-        File::open(format!("/proc/self/fd/{}", handle.as_raw_fd()))
+        options.open(format!("/proc/self/fd/{}", handle.as_raw_fd()))
     }
 
     pub(super) fn create(&self, name: &[u8]) -> io::Result<File> {

@@ -46,6 +46,8 @@ pub(super) struct Record {
     pub(super) filled: BTreeSet<FilePath>,
     /// The conflicts that the user has decided, with the entry that wins; `None` removes the path.
     pub(super) overwrites: BTreeMap<FilePath, Option<Entry>>,
+    /// The previous entry of each path that was replaced without a decision of the user.
+    pub(super) replaced: BTreeMap<FilePath, Entry>,
     /// The owners in the latest offer that was staged.
     pub(super) owners: Owners,
     /// The listing that is being applied. It is finished after a crash.
@@ -94,7 +96,10 @@ impl Record {
     /// Like [`Self::note`], for a path that was written or removed for the project.
     pub(super) fn note_written(&mut self, path: &FilePath, entry: Option<&Entry>) {
         self.copied_back.remove(path);
+        let is_undecided = entry.is_some() && !self.overwrites.contains_key(path);
+        let previous = self.received.get(path).filter(|_| is_undecided).cloned();
         self.note(path, entry);
+        self.replaced.extend(previous.map(|previous| (path.clone(), previous)));
     }
 
     /// Like [`Self::note`], for a path whose content needed no change.
@@ -112,6 +117,7 @@ impl Record {
     /// Notes that a path has received an entry, or its removal.
     fn note(&mut self, path: &FilePath, entry: Option<&Entry>) {
         self.overwrites.remove(path);
+        self.replaced.remove(path);
         let Some(entry) = entry else {
             self.received.remove(path);
             return;

@@ -4,18 +4,19 @@
 //! applied when a service *changes* its version. If `web` already has the new files, and the old
 //! `worker` restarts, the new files stay. If `web` rolls back, the old ones return.
 
-use std::fs::Metadata;
-use std::io::{self, ErrorKind};
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind, Read as _, Seek as _};
 use std::path::PathBuf;
 
 use files::failed_to;
 use oci::Digest;
 use types::TaskId;
 
-use super::dir::{DIRECTORY_MODE, Dir};
+use super::dir::{DIRECTORY_MODE, Dir, optional};
 use super::plan::{self, Action};
 use super::write::{Writer, kept_name};
 use super::{FILES, FileStore, Mounter, State};
+use crate::listing::Content;
 use crate::owners::Owners;
 use crate::path::INCOMING;
 use crate::{Error, FilePath, Listing, Owner};
@@ -72,13 +73,13 @@ impl FileStore {
     pub fn end(&self, task: TaskId, is_active: &dyn Fn(TaskId) -> bool) -> Result<(), Error> {
         let end = || -> io::Result<()> {
             let Some(mut state) = self.state()? else { return Ok(()) };
-            let tasks = &mut state.record.tasks;
-            let Some(index) = tasks.iter().position(|other| other.task == task) else {
-                return Ok(());
-            };
-            let service = tasks.remove(index).service;
-            let mut others = tasks.clone();
-            others.retain(|other| other.service == service && is_active(other.task));
+            let found = state.record.tasks.extract_if(.., |other| other.task == task).next();
+            let Some(ended) = found else { return Ok(()) };
+            if let (Some(top), Some(listing)) = (self.top()?, state.listing_of(&ended)?) {
+                state.return_late_writes(&top, &listing)?;
+            }
+            let mut others = state.record.tasks.clone();
+            others.retain(|other| other.service == ended.service && is_active(other.task));
             if let Some(latest) = others.last()
                 && !others.iter().any(|other| state.is_current(other))
             {
@@ -165,6 +166,32 @@ impl State {
 
     fn owners(&self, keeps_owners: bool) -> Owners {
         if keeps_owners { self.record.owners.clone() } else { Owners::default() }
+    }
+
+    /// Puts into the volume what a task with this listing has written to files after they were
+    /// replaced. The result is the conflict that an earlier write would have caused.
+    fn return_late_writes(&mut self, top: &Dir, listing: &Listing) -> io::Result<()> {
+        for (path, entry) in self.record.replaced.clone() {
+            let is_own = listing.0.get(&path) == Some(&entry);
+            let Some(content) = entry.content().filter(|_| is_own) else { continue };
+            let name = kept_name(&path, Some(&entry));
+            let Some(mut kept) = optional(self.objects.file(&name))? else { continue };
+            if Content::copy(&mut (&kept).take(content.size + 1), &mut io::sink())? != content
+                && top.find(&path)?.is_some_and(|metadata| metadata.is_file())
+                && plan::is_as_received(top, &self.record, &path)
+            {
+                // The new task has mounted its inode already, so the content has to be copied.
+                let parent = top.parent_of(&path)?;
+                let mut file = parent.file_with(path.name(), File::options().write(true))?;
+                self.record.replaced.remove(&path);
+                self.record.received.insert(path, entry);
+                self.save()?;
+                kept.rewind()?;
+                let length = io::copy(&mut kept, &mut file)?;
+                file.set_len(length).and_then(|()| file.sync_all())?;
+            }
+        }
+        Ok(())
     }
 
     fn apply(

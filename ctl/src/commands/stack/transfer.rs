@@ -16,8 +16,8 @@ use compose::{MountedPath, Project};
 use ctl_client::connection::connect::Connection;
 use ctl_client::error::Error;
 use ctl_client::flags::node;
+use ctl_client::output::human;
 use ctl_client::output::progress::Progress;
-use ctl_client::output::{self, human};
 use ctl_local::outgoing::{PrivateFiles, Verdict};
 use derive_more::Display;
 use project_files::Change;
@@ -209,8 +209,8 @@ impl Transfer {
             self.refuse(
                 Change::Conflict,
                 "these files have changed both here and on the node:",
-                "if they are data, move their directory out of the project, and the node keeps its \
-                 own; otherwise fetch them with `swarmctl cp`, or use --overwrite-files, which \
+                "move a directory with data out of the project, and the node keeps its own; \
+                 otherwise fetch them with `swarmctl cp`, or use --overwrite-files, which \
                  destroys what the application has written to them",
             )?;
         }
@@ -355,16 +355,14 @@ impl Transfer {
     pub(super) async fn check_applied(&self, connection: &Connection) -> Result<(), Error> {
         let mut skipped = vec![];
         for volume in &self.volumes {
-            // The deployment has happened, even if the node no longer answers.
-            match volume.skipped(connection).await {
-                Ok(paths) => skipped.extend(paths),
-                Err(error) => output::warnings(&[format!("cannot check the new files: {error}")]),
-            }
+            skipped.extend(volume.skipped(connection).await.map_err(|error| {
+                Error::Failed(format!("cannot check the files of the new tasks: {error}"))
+            })?);
         }
         let Some(paths) = enumeration(skipped.into_iter()) else { return Ok(()) };
         Err(Error::Failed(format!(
             "the new tasks run with the node's version of {paths}, which a container has changed \
-             during the deployment: deploy again to decide"
+             during the deployment: fetch that with `swarmctl cp`, or use --overwrite-files"
         )))
     }
 }

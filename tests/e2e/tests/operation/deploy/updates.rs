@@ -196,3 +196,38 @@ fn deployment_fails_if_a_container_changes_the_edited_file_meanwhile() {
     laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));
     assert_eq!(shell("shop_web.1", "cat /conf"), "two\n");
 }
+
+const WRITES_AT_ITS_END: &str = "
+services:
+  web:
+    image: busybox:1
+    entrypoint:
+      - busybox
+      - sh
+      - -c
+      - trap 'echo saved > /conf; exit' TERM; cp /conf /tmp/read; sleep 1000 & wait
+    volumes: ['./conf:/conf']
+    deploy: {update_config: {order: stop-first, monitor: 0s}}
+";
+
+#[test]
+fn deployment_fails_if_the_old_task_writes_to_the_edited_file_while_it_stops() {
+    let Some(mut lab) = harness::has_containers().then(harness::lab).flatten() else { return };
+    lab.form_swarm(1, 0).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let laptop = Laptop::of_operator(&lab, "shop");
+    let read_at_the_start = || {
+        let grep = ["exec", "shop_web.1", "busybox", "grep", ".", "/tmp/read"];
+        harness::wait_ok("the task to handle signals", || lab.node(0).ctl(&grep))
+    };
+    laptop.write("compose.yaml", WRITES_AT_ITS_END);
+    laptop.write("conf", "one\n");
+    laptop.run(DEPLOY);
+    assert_eq!(read_at_the_start(), "one\n");
+    laptop.write("conf", "two\n");
+    laptop.refuses(DEPLOY, "run with the node's version of ./conf");
+    assert_eq!(read_at_the_start(), "saved\n");
+    laptop.refuses(DEPLOY, "these files have changed both here and on the node");
+    laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));
+    assert_eq!(read_at_the_start(), "two\n");
+}

@@ -117,7 +117,7 @@ async fn new_image_is_an_error_until_it_is_on_disk() {
     let tmp = dir.path().join("tmp");
     std::fs::remove_dir_all(&tmp).unwrap();
     let error = puller.announce(&[id]).await.unwrap_err().to_string();
-    assert!(error.starts_with("failed to write"), "{error}");
+    assert!(error.starts_with("could not write"), "{error}");
     std::fs::create_dir(&tmp).unwrap();
     puller.announce(&[id]).await.unwrap();
 }

@@ -190,11 +190,8 @@ impl StateDir {
     /// Reads the settings of the node. `None` if there are none, as outside a swarm.
     pub fn settings(&self) -> Result<Option<Settings>, Error> {
         let path = self.path.join(SETTINGS);
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed_to("read", &path)(error).into()),
-        };
+        let text = files::optional(fs::read(&path)).map_err(failed_to("read", &path))?;
+        let Some(text) = text else { return Ok(None) };
         serde_json::from_slice(&text).map(Some).map_err(|source| Error::Settings { path, source })
     }
 

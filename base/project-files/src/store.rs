@@ -22,10 +22,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use files::optional;
 use oci::Digest;
 
 use crate::{FilePath, Listing, Offer, Owner};
-use dir::{Dir, optional};
+use dir::Dir;
 pub use record::Mounter;
 use record::Record;
 pub use staging::Delivery;

@@ -236,10 +236,7 @@ impl SnapshotFile {
         let path = self.dir.join(FILE);
         let opened = match &self.disk {
             Some(disk) => disk.snapshot(),
-            None => match File::open(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                opened => opened.map(Some),
-            },
+            None => files::optional(File::open(&path)),
         };
         let Some(mut file) = opened.map_err(failed_to("open", &path))? else { return Ok(None) };
         let mut prefix = [0; PREFIX_BYTES];

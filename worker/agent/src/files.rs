@@ -65,10 +65,7 @@ impl Files {
     /// Reads a file; `None` if it does not exist.
     pub(crate) fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         match &self.0 {
-            Storage::Directory(path) => match std::fs::read(path.join(name)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                read => read.map(Some),
-            },
+            Storage::Directory(path) => files::optional(std::fs::read(path.join(name))),
             Storage::Memory(files) => Ok(files.lock().get(name).cloned()),
         }
     }

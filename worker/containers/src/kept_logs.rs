@@ -87,10 +87,8 @@ impl KeptLogs {
         if self.schedule.lock().retention == Some(Duration::ZERO) {
             return;
         }
-        match self.try_keep(task, log_dir) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(%task, %error, "failed to keep the log of a removed task"),
+        if let Err(error) = files::optional(self.try_keep(task, log_dir)) {
+            tracing::warn!(%task, %error, "failed to keep the log of a removed task");
         }
     }
 
@@ -256,9 +254,7 @@ fn entries(dir: &Path) -> Vec<Entry> {
 }
 
 fn delete_tree(path: &Path) {
-    if let Err(error) = files::remove_tree(path)
-        && error.kind() != io::ErrorKind::NotFound
-    {
+    if let Err(error) = files::remove_tree(path) {
         tracing::warn!(path = %path.display(), %error, "failed to delete kept logs");
     }
 }

@@ -291,10 +291,7 @@ fn is_batch_full(batch: &[LogLine], bytes: usize) -> bool {
 /// Treats a log that was removed with its container as ended, by returning `None`.
 #[inline]
 fn unless_removed<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Error> {
-    match read {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        read => read.map_err(|error| Error::fatal(&error)),
-    }
+    files::optional(read).map(Option::flatten).map_err(|error| Error::fatal(&error))
 }
 
 fn has_exited(container: &Container) -> Result<bool, Error> {

@@ -6,7 +6,6 @@
 mod remove;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::path::Path;
 
 use oci::{Digest, ImageId};
@@ -73,11 +72,9 @@ impl Database {
             version: u32,
         }
         let path = dir.join(FILE);
-        let bytes = match std::fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
-            Err(error) => return Err(Error::of_file_operation("read", &path, error)),
-        };
+        let read =
+            files::optional(std::fs::read(&path)).map_err(Error::failed_to("read", &path))?;
+        let Some(bytes) = read else { return Ok(Self::default()) };
         let damaged = |source| Error::Database { path: path.clone(), source };
         // The version is read first, so that unknown fields of a newer one do not count as damage.
         let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;

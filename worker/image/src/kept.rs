@@ -3,7 +3,6 @@
 //! The list is a file, so that it also applies after a restart without managers.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 
 use oci::{Digest, ImageId};
 use types::image::Reference;
@@ -50,11 +49,8 @@ impl ImageStore {
 
     fn kept_digests(&self) -> Result<BTreeSet<Digest>, Error> {
         let path = self.dir.kept_file();
-        let bytes = match std::fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == ErrorKind::NotFound => vec![],
-            Err(error) => return Err(Error::of_file_operation("read", &path, error)),
-        };
+        let read = files::optional(std::fs::read(&path));
+        let bytes = read.map_err(Error::failed_to("read", &path))?.unwrap_or_default();
         // Damaged lines are skipped, because the next list from the managers replaces the file.
         let text = String::from_utf8_lossy(&bytes);
         Ok(text.lines().filter_map(|line| line.parse().ok()).collect())

@@ -108,11 +108,8 @@ fn requests_for(interface: &Interface, index: u32, mtu: u32, route: ReplyRoute) 
 /// namespace, to which `/proc/sys/net` then refers.
 fn set_parameters(interface: &Interface) -> io::Result<()> {
     let name = &interface.name;
-    let set = |path: &str, value: &str| match std::fs::write(path, value) {
-        // A kernel without IPv6 has none of its parameters.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    };
+    // A kernel without IPv6 has none of its parameters.
+    let set = |path: &str, value: &str| files::optional(std::fs::write(path, value)).map(drop);
     let has_ipv6 = interface.all_addresses().any(|address| address.addr().is_ipv6());
     // As in Docker, an interface without an IPv6 address must not configure one by itself.
     set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { OFF } else { ON })?;

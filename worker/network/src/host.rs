@@ -190,10 +190,7 @@ fn read(dir: &str, subdirectory: &str, parameter: &str) -> io::Result<String> {
 /// Sets a parameter. Ignores missing parameters: the interface has been removed, or the kernel has
 /// no IPv6.
 fn write(dir: &str, subdirectory: &str, parameter: &str, value: &str) -> io::Result<()> {
-    match std::fs::write(format!("{dir}/{subdirectory}/{parameter}"), value) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
+    files::optional(std::fs::write(format!("{dir}/{subdirectory}/{parameter}"), value)).map(drop)
 }
 
 #[cfg(test)]

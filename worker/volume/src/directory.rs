@@ -249,12 +249,8 @@ impl Directory {
     fn discard(&self, path: &Path) -> Result<(), FileError> {
         let number = DISCARD_COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}-{}-{number}", Timestamp::now().0, std::process::id());
-        match std::fs::rename(path, self.root.join(DISCARDED).join(name)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(failed_to("remove", path)(error))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
+        let renamed = std::fs::rename(path, self.root.join(DISCARDED).join(name));
+        files::optional(renamed).map(drop).map_err(failed_to("remove", path))
     }
 
     /// Deletes the discarded files in the background: there can be millions. If their directory

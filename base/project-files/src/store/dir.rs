@@ -7,6 +7,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::Path;
 
+use files::optional;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 
 use crate::{FilePath, Owner};
@@ -22,14 +23,6 @@ impl Owner {
     pub(super) fn take(self, file: &File, mode: u32) -> io::Result<()> {
         fchown(file, Some(self.uid), Some(self.gid))?;
         file.set_permissions(Permissions::from_mode(mode))
-    }
-}
-
-/// Turns the error for a missing file into `None`.
-pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
     }
 }
 

@@ -6,7 +6,9 @@ use std::fs::Metadata;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 
-use super::dir::{Dir, optional};
+use files::optional;
+
+use super::dir::Dir;
 use super::record::Record;
 use crate::listing::{Content, Entry};
 use crate::path::RawText;

@@ -8,11 +8,11 @@ use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Seek as _};
 use std::path::PathBuf;
 
-use files::failed_to;
+use files::{failed_to, optional};
 use oci::Digest;
 use types::TaskId;
 
-use super::dir::{DIRECTORY_MODE, Dir, optional};
+use super::dir::{DIRECTORY_MODE, Dir};
 use super::plan::{self, Action};
 use super::write::{Writer, kept_name};
 use super::{FILES, FileStore, Mounter, State};

@@ -5,7 +5,9 @@ use std::fs::Permissions;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
-use super::dir::{Dir, optional};
+use files::optional;
+
+use super::dir::Dir;
 use super::plan::{Action, Step};
 use super::record::Record;
 use crate::listing::{Content, Entry, PERMISSIONS};

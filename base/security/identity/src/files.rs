@@ -13,7 +13,6 @@
 //! 3. rename swarm-root-ca.crt.new, then swarm-node.crt.new
 //! ```
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -353,11 +352,9 @@ impl NodeFiles {
 
     fn read(&self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, FilesError> {
         let path = self.dir.join(name);
-        match std::fs::read(&path) {
-            Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(files::failed_to("read", path)(source).into()),
-        }
+        let bytes =
+            files::optional(std::fs::read(&path)).map_err(files::failed_to("read", path))?;
+        Ok(bytes.map(Zeroizing::new))
     }
 
     fn run(&self, steps: &[Step]) -> Result<(), FilesError> {

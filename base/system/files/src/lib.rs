@@ -66,9 +66,14 @@ pub fn create(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Removes a file if it exists.
 pub fn remove(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
+    optional(std::fs::remove_file(path)).map(drop)
+}
+
+/// Turns the error for a missing file into `None`.
+pub fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
     }
 }
 

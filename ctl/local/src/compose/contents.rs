@@ -1,7 +1,6 @@
 //! Secrets and configs (together: contents) whose data comes from `content` or `environment` in a
 //! compose file. They are stored as files on this machine, which containers mount.
 
-use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,10 +60,5 @@ fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
 pub(super) fn remove(project: &str) -> Result<(), Error> {
     // Without a home directory, nothing was stored.
     let Ok(directory) = project_directory(project) else { return Ok(()) };
-    match std::fs::remove_dir_all(&directory) {
-        Err(source) if source.kind() != ErrorKind::NotFound => {
-            Err(Error::File { path: directory, source })
-        }
-        _ => Ok(()),
-    }
+    files::remove_tree(&directory).map_err(|source| Error::File { path: directory, source })
 }

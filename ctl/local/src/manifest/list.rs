@@ -51,11 +51,7 @@ impl List {
         let Some(path) = dir().map(|dir| dir.join(file_name(name))) else { return Ok(None) };
         let list: std::io::Result<Self> = std::fs::read(&path)
             .and_then(|bytes| serde_json::from_slice(&bytes).map_err(std::io::Error::other));
-        match list {
-            Ok(list) => Ok(Some(list)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(Error::File { path, source }),
-        }
+        files::optional(list).map_err(|source| Error::File { path, source })
     }
 
     pub(super) fn read(name: &Reference) -> Result<Self, Error> {

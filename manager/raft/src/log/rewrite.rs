@@ -59,8 +59,8 @@ impl LogFiles {
             tracing::info!("resuming interrupted Raft log rewrite");
             self.rename_and_sync(&new, &current)?;
         }
-        remove_if_exists(&new)?;
-        remove_if_exists(&old)?;
+        files::remove_tree(&new)?;
+        files::remove_tree(&old)?;
         Ok(())
     }
 
@@ -76,7 +76,7 @@ impl LogFiles {
     /// Copies all records to `log.new`, re-encrypted by `reseal`, and syncs it.
     fn write_copy(&mut self, reseal: &mut Reseal<'_>, progress: &ProgressHook) -> io::Result<()> {
         let new = self.dir.join(NEW);
-        remove_if_exists(&new)?;
+        files::remove_tree(&new)?;
         let batches = reseal_all(&*self.log()?, reseal)?;
         let mut target = SledLog::open(&new).map_err(io::Error::other)?;
         progress("new log created");
@@ -120,7 +120,7 @@ impl Backend for LogFiles {
         self.rename_and_sync(&new, &current)?;
         progress("new log renamed");
         self.log = Some(SledLog::open(&current).map_err(io::Error::other)?);
-        remove_if_exists(&old)?;
+        files::remove_tree(&old)?;
         files::sync_dir(&self.dir)?;
         progress("old log removed");
         Ok(())
@@ -164,14 +164,6 @@ fn wait_closed(path: &Path) {
         && started.elapsed() < CLOSE_TIMEOUT
     {
         std::thread::sleep(CLOSE_POLL_PERIOD);
-    }
-}
-
-/// Removes a directory, if it exists.
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
     }
 }
 

@@ -160,10 +160,7 @@ impl WireguardKeyFile {
 
     /// Reads the keys; `None` if the file is missing or invalid.
     pub(crate) fn read(&self) -> Option<WireguardKeys> {
-        let read = match std::fs::read(&self.0) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            result => result.map(Zeroizing::new),
-        };
+        let read = files::optional(std::fs::read(&self.0).map(Zeroizing::new)).transpose()?;
         let stored = read
             .and_then(|json| Ok(serde_json::from_slice::<StoredKeys>(&json)?))
             .inspect_err(|error| {

@@ -60,12 +60,9 @@ pub(super) fn list(program: &str) -> io::Result<String> {
 
 /// Makes these the only interfaces that our rules admit.
 pub(super) fn admit(program: &str, interfaces: &BTreeSet<String>) -> io::Result<()> {
-    let changes = match list(program) {
-        // Without the program, an administrator has written the table with `nft`: it stays as is.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-        Ok(rules) => plan(&rules, interfaces),
-    };
+    // Without the program, an administrator has written the table with `nft`: it stays as is.
+    let Some(rules) = files::optional(list(program))? else { return Ok(()) };
+    let changes = plan(&rules, interfaces);
     if !changes.is_empty() {
         let input = format!("*filter\n{}\nCOMMIT\n", changes.join("\n"));
         let restore = format!("{program}-restore");

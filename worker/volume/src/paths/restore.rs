@@ -292,10 +292,7 @@ fn restored_in(staging: &Path, path: &str) -> PathBuf {
 }
 
 fn exists(path: &Path) -> io::Result<bool> {
-    match path.symlink_metadata() {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        found => found.map(|_| true),
-    }
+    Ok(files::optional(path.symlink_metadata())?.is_some())
 }
 
 fn rename_with_parents(from: &Path, to: &Path) -> io::Result<()> {

@@ -79,12 +79,8 @@ pub(super) fn write_and_rename(name: &str, target: &str, mode: u32, bytes: &[u8]
 
 /// Sets the file to `mode` if it has permissions beyond that. Returns whether it had any.
 pub(super) fn restrict_mode(path: &Path, mode: u32) -> io::Result<bool> {
-    let permissions = match std::fs::metadata(path) {
-        Ok(metadata) => metadata.permissions(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(error) => return Err(error),
-    };
-    let has_excess_permissions = (permissions.mode() & 0o777 & !mode) != 0;
+    let Some(metadata) = files::optional(std::fs::metadata(path))? else { return Ok(false) };
+    let has_excess_permissions = (metadata.permissions().mode() & 0o777 & !mode) != 0;
     if has_excess_permissions {
         std::fs::set_permissions(path, Permissions::from_mode(mode))?;
     }

@@ -104,6 +104,7 @@ impl World {
                 .map(|&listing| Version { listing, repeat: 0 }),
             owner: Owner { uid: metadata.uid(), gid: metadata.gid() },
             keeps_owners: true,
+            is_read_only: false,
         }
     }
 

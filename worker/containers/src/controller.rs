@@ -161,6 +161,7 @@ impl Controller for ContainerController {
             Span::child("pull image").run(pull_images(&self.inner.shared, &task)).await?;
             self.inner.shared.wait_for_addresses(self.inner.task.subscribe()).await;
             self.inner.shared.sidecars.wait_until_open(&task).await?;
+            self.inner.shared.wait_for_files(&task).await?;
         }
         let creating = tokio::time::timeout(CREATION_REPORTED_AFTER, self.inner.create());
         creating.await.unwrap_or_else(|_| {

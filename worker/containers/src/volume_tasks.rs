@@ -12,6 +12,8 @@ use types::container_spec::MountKind;
 use types::volume_layout::data_binds;
 use types::{Task, TaskId, TaskState};
 
+use crate::shared::Shared;
+
 /// How long the start of a task waits for the previous task of its slot. It then fails with a
 /// temporary error, and the agent retries it.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -31,14 +33,15 @@ impl VolumeTasks {
         }
     }
 
-    /// The tasks that should run.
-    pub(crate) fn runnable(&self) -> Vec<Arc<Task>> {
+    fn all(&self) -> Vec<Arc<Task>> {
         let receivers = self.0.lock();
         let present = receivers.values().filter(|receiver| has_controller(receiver));
-        present
-            .map(|receiver| Arc::clone(&receiver.borrow()))
-            .filter(|task| task.is_runnable())
-            .collect()
+        present.map(|receiver| Arc::clone(&receiver.borrow())).collect()
+    }
+
+    /// The tasks that should run.
+    pub(crate) fn runnable(&self) -> Vec<Arc<Task>> {
+        self.all().into_iter().filter(|task| task.is_runnable()).collect()
     }
 
     pub(crate) fn get(&self, id: TaskId) -> Option<Arc<Task>> {
@@ -56,27 +59,42 @@ impl VolumeTasks {
         if !has_named_volumes(task) {
             return Ok(());
         }
-        let receivers: Vec<_> =
-            self.0.lock().values().filter(|receiver| has_controller(receiver)).cloned().collect();
-        for receiver in receivers {
-            let other = Arc::clone(&receiver.borrow());
-            // Restored managers can create a service again without knowing that its old task runs.
-            let is_same_slot = other.service_name == task.service_name && other.slot == task.slot;
-            // There is no wait for a predecessor that should still run, as in a start-first update.
-            let should_stop = other.desired_state > TaskState::Running;
-            if other.id != task.id && is_same_slot && should_stop {
-                let waiting =
-                    tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, other.id));
-                let cause = match waiting.await {
-                    Ok(Ok(())) => continue,
-                    Ok(Err(error)) => format!(": {}", Error::temporary(&error)),
-                    Err(_elapsed) => String::new(),
-                };
-                return Err(Error::Temporary(format!(
-                    "waiting for task {} to stop, which uses the same volumes{cause}",
-                    other.id
-                )));
-            }
+        for other in self.predecessors(task) {
+            let waiting = tokio::time::timeout(PREDECESSOR_WAIT_MAX, until_exited(runtime, other));
+            let cause = match waiting.await {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => format!(": {}", Error::temporary(&error)),
+                Err(_elapsed) => String::new(),
+            };
+            return Err(Error::Temporary(format!(
+                "waiting for task {other} to stop, which uses the same volumes{cause}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The stopping tasks of the same slot. In a start-first update, the old task is none of them.
+    fn predecessors(&self, task: &Task) -> Vec<TaskId> {
+        let mut others = self.all();
+        // Restored managers can create a service again without knowing that its old task runs.
+        others.retain(|other| other.service_name == task.service_name && other.slot == task.slot);
+        others.retain(|other| other.id != task.id && other.desired_state > TaskState::Running);
+        others.iter().map(|other| other.id).collect()
+    }
+}
+
+impl Shared {
+    /// Waits before a task changes the files of its project, because its predecessor can write to
+    /// them until it has stopped.
+    pub(crate) async fn wait_for_files(&self, task: &Task) -> Result<(), Error> {
+        if !task.spec.container.mounts.iter().any(|mount| task.spec.is_project_path(mount)) {
+            return Ok(());
+        }
+        for other in self.volume_tasks.predecessors(task) {
+            until_exited(&self.runtime, other).await.map_err(|error| Error::temporary(&error))?;
+            // Its own controller does this too, but possibly later.
+            let volumes = self.volumes.clone();
+            background::blocking(move || volumes.leave_files(other)).await;
         }
         Ok(())
     }

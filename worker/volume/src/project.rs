@@ -145,6 +145,7 @@ impl VolumeStore {
                 version: Version::of(&task.spec.container.labels, name),
                 owner,
                 keeps_owners: owner.uid == 0 && reaches_files_of_others(&task.spec.container),
+                is_read_only: mounts.iter().all(|mount| mount.readonly),
             };
             let _receiving = self.shared.receiving.lock();
             let store = self.shared.directory.file_store(name);

@@ -24,6 +24,8 @@ pub struct Mounter {
     /// Whether new files keep the owners that they have in the project. Otherwise `owner` gets them.
     #[serde(default)]
     pub keeps_owners: bool,
+    #[serde(default)]
+    pub is_read_only: bool,
 }
 
 impl Mounter {
@@ -46,8 +48,12 @@ pub(super) struct Record {
     pub(super) filled: BTreeSet<FilePath>,
     /// The conflicts that the user has decided, with the entry that wins; `None` removes the path.
     pub(super) overwrites: BTreeMap<FilePath, Option<Entry>>,
-    /// The previous entry of each path that was replaced without a decision of the user.
+    /// The previous entry of each replaced path, until the `old_writers` have ended.
     pub(super) replaced: BTreeMap<FilePath, Entry>,
+    /// The tasks with a writable mount that ran when the latest listing was applied.
+    pub(super) old_writers: BTreeSet<TaskId>,
+    /// The paths whose latest change was one of the `overwrites`.
+    pub(super) overwritten: BTreeSet<FilePath>,
     /// The owners in the latest offer that was staged.
     pub(super) owners: Owners,
     /// The listing that is being applied. It is finished after a crash.
@@ -93,11 +99,20 @@ impl Record {
         lists.flat_map(|recent| &recent.0).copied().collect()
     }
 
+    /// Call this before the listing of `task` is applied.
+    pub(super) fn note_old_writers(&mut self, task: TaskId) {
+        let others = self.tasks.iter().filter(|other| other.task != task && !other.is_read_only);
+        let writers: BTreeSet<_> = others.map(|other| other.task).collect();
+        if writers.is_disjoint(&self.old_writers) {
+            self.replaced.clear();
+        }
+        self.old_writers = writers;
+    }
+
     /// Like [`Self::note`], for a path that was written or removed for the project.
     pub(super) fn note_written(&mut self, path: &FilePath, entry: Option<&Entry>) {
         self.copied_back.remove(path);
-        let is_undecided = entry.is_some() && !self.overwrites.contains_key(path);
-        let previous = self.received.get(path).filter(|_| is_undecided).cloned();
+        let previous = entry.and(self.received.get(path)).cloned();
         self.note(path, entry);
         self.replaced.extend(previous.map(|previous| (path.clone(), previous)));
     }
@@ -116,7 +131,8 @@ impl Record {
 
     /// Notes that a path has received an entry, or its removal.
     fn note(&mut self, path: &FilePath, entry: Option<&Entry>) {
-        self.overwrites.remove(path);
+        self.overwritten.remove(path);
+        self.overwritten.extend(self.overwrites.remove_entry(path).map(|(path, _)| path));
         self.replaced.remove(path);
         let Some(entry) = entry else {
             self.received.remove(path);

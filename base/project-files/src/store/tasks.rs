@@ -16,7 +16,7 @@ use super::dir::{DIRECTORY_MODE, Dir};
 use super::plan::{self, Action};
 use super::write::{Writer, kept_name};
 use super::{FILES, FileStore, Mounter, State};
-use crate::listing::Content;
+use crate::listing::{Content, Entry};
 use crate::owners::Owners;
 use crate::path::INCOMING;
 use crate::{Error, FilePath, Listing, Owner};
@@ -75,8 +75,8 @@ impl FileStore {
             let Some(mut state) = self.state()? else { return Ok(()) };
             let found = state.record.tasks.extract_if(.., |other| other.task == task).next();
             let Some(ended) = found else { return Ok(()) };
-            if let (Some(top), Some(listing)) = (self.top()?, state.listing_of(&ended)?) {
-                state.return_late_writes(&top, &listing)?;
+            if let Some(top) = self.top()?.filter(|_| state.record.old_writers.contains(&task)) {
+                state.note_late_writes(&top, &ended)?;
             }
             let mut others = state.record.tasks.clone();
             others.retain(|other| other.service == ended.service && is_active(other.task));
@@ -140,6 +140,7 @@ impl FileStore {
         if let (Some(version), Some(listing)) = (mounter.version, listing) {
             // If this is interrupted, the next task applies its listing, even the earlier one.
             state.record.services.entry(mounter.service_name.clone()).or_default().current = None;
+            state.record.note_old_writers(mounter.task);
             state.apply(&top, version.listing, listing, mounter.owner, mounter.keeps_owners)?;
         }
         // Each one-off job has another name, and needs no history.
@@ -168,30 +169,47 @@ impl State {
         if keeps_owners { self.record.owners.clone() } else { Owners::default() }
     }
 
-    /// Puts into the volume what a task with this listing has written to files after they were
-    /// replaced. The result is the conflict that an earlier write would have caused.
-    fn return_late_writes(&mut self, top: &Dir, listing: &Listing) -> io::Result<()> {
-        for (path, entry) in self.record.replaced.clone() {
-            let is_own = listing.0.get(&path) == Some(&entry);
-            let Some(content) = entry.content().filter(|_| is_own) else { continue };
-            let name = kept_name(&path, Some(&entry));
-            let Some(mut kept) = optional(self.objects.file(&name))? else { continue };
-            if Content::copy(&mut (&kept).take(content.size + 1), &mut io::sink())? != content
-                && top.find(&path)?.is_some_and(|metadata| metadata.is_file())
-                && plan::is_as_received(top, &self.record, &path)
-            {
-                // The new task has mounted its inode already, so the content has to be copied.
+    /// Handles the files that an ended task has written to after they were replaced. The result is
+    /// that of an earlier write: a conflict, or an overwrite by its successor.
+    fn note_late_writes(&mut self, top: &Dir, ended: &Mounter) -> io::Result<()> {
+        let Some(listing) = self.listing_of(ended)? else { return Ok(()) };
+        let mut replaced = self.record.replaced.clone();
+        replaced.retain(|path, _| {
+            listing.0.get(path).is_some_and(|own| self.record.received.get(path) != Some(own))
+        });
+        for (path, entry) in replaced {
+            let is_accepted = self.record.overwritten.contains(&path);
+            let written_inode = self.written_inode(&path, &entry)?.filter(|_| !is_accepted);
+            let is_changed = !plan::is_as_received(top, &self.record, &path);
+            // Only a mounted directory leads the task to the new file.
+            let is_in_dir = path.parent().is_some_and(|dir| listing.0.contains_key(&dir));
+            let has_changed = is_changed && is_in_dir && (!is_accepted || self.is_current(ended));
+            if !has_changed && written_inode.is_none() {
+                continue;
+            }
+            self.record.replaced.remove(&path);
+            let wanted = self.record.received.insert(path.clone(), entry);
+            let is_file = wanted.as_ref().and_then(Entry::content).is_some();
+            self.record.overwrites.extend(is_accepted.then(|| (path.clone(), wanted)));
+            if let Some(mut kept) = written_inode.filter(|_| is_file && !is_changed) {
+                self.save()?;
+                // New tasks have mounted the new inode already, so the content has to be copied.
                 let parent = top.parent_of(&path)?;
                 let mut file = parent.file_with(path.name(), File::options().write(true))?;
-                self.record.replaced.remove(&path);
-                self.record.received.insert(path, entry);
-                self.save()?;
-                kept.rewind()?;
                 let length = io::copy(&mut kept, &mut file)?;
                 file.set_len(length).and_then(|()| file.sync_all())?;
             }
         }
         Ok(())
+    }
+
+    /// The kept inode of a replaced file, if its content is no longer that of its entry.
+    fn written_inode(&self, path: &FilePath, entry: &Entry) -> io::Result<Option<File>> {
+        let kept = optional(self.objects.file(&kept_name(path, Some(entry))))?;
+        let Some((mut kept, content)) = kept.zip(entry.content()) else { return Ok(None) };
+        let found = Content::copy(&mut (&kept).take(content.size + 1), &mut io::sink())?;
+        kept.rewind()?;
+        Ok((found != content).then_some(kept))
     }
 
     fn apply(

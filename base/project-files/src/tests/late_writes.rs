@@ -33,11 +33,14 @@ fn late_write_reaches_the_new_task_and_is_a_conflict() {
 }
 
 #[test]
-fn edit_stays_unless_only_the_old_task_has_changed_the_file_without_consent() {
+fn late_write_replaces_neither_an_accepted_overwrite_nor_a_write_of_the_new_task() {
     // The content before the update, the writes of the old and the new task, and the result.
-    for (found, of_old, of_new, expected) in
-        [("1", "1", "", "edited"), ("x", "late", "", "edited"), ("1", "late", "E", "Edited")]
-    {
+    for (found, of_old, of_new, expected, is_conflict) in [
+        ("1", "1", "", "edited", false),
+        ("1", "1", "E", "Edited", false),
+        ("x", "late", "", "edited", false),
+        ("1", "late", "E", "Edited", true),
+    ] {
         let mut world = World::new(&["conf"]);
         world.if_changed = IfChanged::Overwrite;
         let [old, new] = update(&mut world, found);
@@ -45,7 +48,7 @@ fn edit_stays_unless_only_the_old_task_has_changed_the_file_without_consent() {
         new.write_all_at(of_new.as_bytes(), 0).unwrap();
         world.store.end(task(1).id, &|_| true).unwrap();
         assert_eq!(world.read("conf"), expected);
-        assert!(world.compare().1.changes.is_empty());
+        assert_eq!(world.compare().1.changes.contains_key(&path("conf")), is_conflict);
     }
 }
 
@@ -62,4 +65,64 @@ fn late_write_is_returned_only_once() {
         world.store.end(task(number).id, &|_| true).unwrap();
     }
     assert_eq!(world.read("conf"), "1");
+}
+
+/// The second service is updated first. The old task of the first one then writes, and ends.
+#[test]
+fn late_write_to_a_shared_directory_is_a_conflict_until_the_user_overwrites_it() {
+    let mut world = World::new(&["", ""]);
+    world.write("laptop/conf", "1");
+    world.deploy();
+    let mut old = task(1).id;
+    for (edit, if_changed, expected) in
+        [("2", IfChanged::Refuse, "late"), ("3", IfChanged::Overwrite, "3")]
+    {
+        world.if_changed = if_changed;
+        world.write("laptop/conf", edit);
+        let versions = world.stage().unwrap();
+        world.start(1, &versions).unwrap();
+        world.write("node/files/conf", "late");
+        world.store.end(old, &|_| true).unwrap();
+        old = world.start(0, &versions).unwrap();
+        assert_eq!(world.read("conf"), expected);
+        let change = world.compare().1.changes.get(&path("conf")).copied();
+        assert_eq!(change, (expected == "late").then_some(Change::Conflict));
+    }
+}
+
+#[test]
+fn write_of_a_new_task_is_no_conflict_after_an_overwrite_or_beside_a_reader() {
+    for (is_read_only, before) in [(true, "1"), (false, "changed")] {
+        let mut world = World::new(&[""]);
+        world.if_changed = IfChanged::Overwrite;
+        world.write("laptop/conf", "1");
+        let versions = world.stage().unwrap();
+        fs::create_dir_all(&world.store.volume).unwrap();
+        let old = Mounter { is_read_only, ..world.mounter(0, &versions) };
+        world.store.start(&old, &[path("")], &|_| true).unwrap();
+        world.write("node/files/conf", before);
+        world.write("laptop/conf", "2");
+        world.deploy();
+        world.write("node/files/conf", "of the new task");
+        world.store.end(old.task, &|_| true).unwrap();
+        assert!(world.compare().1.changes.is_empty());
+    }
+}
+
+#[test]
+fn consent_to_an_overwrite_does_not_cover_later_tasks() {
+    let mut world = World::new(&[""]);
+    world.if_changed = IfChanged::Overwrite;
+    world.write("laptop/conf", "1");
+    let first = world.deploy();
+    world.write("node/files/conf", "overwritten");
+    world.write("laptop/conf", "2");
+    let second = world.deploy();
+    world.store.end(task(1).id, &|_| true).unwrap();
+    for (ended, next) in [(2, &first), (3, &second)] {
+        world.write("node/files/conf", "data");
+        world.store.end(task(ended).id, &|_| true).unwrap();
+        world.start(0, next).unwrap();
+        assert_eq!(world.read("conf"), "data");
+    }
 }

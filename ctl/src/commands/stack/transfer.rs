@@ -210,7 +210,7 @@ impl Transfer {
                 Change::Conflict,
                 "these files have changed both here and on the node:",
                 "move a directory with data out of the project, and the node keeps its own; \
-                 otherwise fetch them with `swarmctl cp`, or use --overwrite-files, which \
+                 otherwise save them with `swarmctl cp` and use --overwrite-files, which \
                  destroys what the application has written to them",
             )?;
         }
@@ -362,7 +362,8 @@ impl Transfer {
         let Some(paths) = enumeration(skipped.into_iter()) else { return Ok(()) };
         Err(Error::Failed(format!(
             "the new tasks run with the node's version of {paths}, which a container has changed \
-             during the deployment: fetch that with `swarmctl cp`, or use --overwrite-files"
+             during the deployment: save what you need of it with `swarmctl cp`, and deploy \
+             again with --overwrite-files"
         )))
     }
 }

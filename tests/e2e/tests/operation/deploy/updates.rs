@@ -197,21 +197,37 @@ fn deployment_fails_if_a_container_changes_the_edited_file_meanwhile() {
     assert_eq!(shell("shop_web.1", "cat /conf"), "two\n");
 }
 
+/// `web` takes a second to stop, so that the new task of `reader` applies the files before that.
 const WRITES_AT_ITS_END: &str = "
+x-common: &common
+  image: busybox:1
+  deploy: {update_config: {order: stop-first, monitor: 0s}}
 services:
   web:
-    image: busybox:1
+    <<: *common
     entrypoint:
       - busybox
       - sh
       - -c
-      - trap 'echo saved > /conf; exit' TERM; cp /conf /tmp/read; sleep 1000 & wait
-    volumes: ['./conf:/conf']
-    deploy: {update_config: {order: stop-first, monitor: 0s}}
+      - trap 'sleep 1; echo saved > /d/conf; exit' TERM; cp /d/conf /tmp/read; sleep 1000 & wait
+    volumes: ['MOUNT']
+  reader:
+    <<: *common
+    stop_signal: SIGKILL
+    volumes: ['MOUNT:ro']
 ";
 
 #[test]
-fn deployment_fails_if_the_old_task_writes_to_the_edited_file_while_it_stops() {
+fn write_of_a_stopping_task_to_an_edited_single_file_is_a_conflict() {
+    check_write_of_a_stopping_task("./d/conf:/d/conf");
+}
+
+#[test]
+fn write_of_a_stopping_task_to_an_edited_file_in_a_directory_is_a_conflict() {
+    check_write_of_a_stopping_task("./d:/d");
+}
+
+fn check_write_of_a_stopping_task(mount: &str) {
     let Some(mut lab) = harness::has_containers().then(harness::lab).flatten() else { return };
     lab.form_swarm(1, 0).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -220,12 +236,12 @@ fn deployment_fails_if_the_old_task_writes_to_the_edited_file_while_it_stops() {
         let grep = ["exec", "shop_web.1", "busybox", "grep", ".", "/tmp/read"];
         harness::wait_ok("the task to handle signals", || lab.node(0).ctl(&grep))
     };
-    laptop.write("compose.yaml", WRITES_AT_ITS_END);
-    laptop.write("conf", "one\n");
+    laptop.write("compose.yaml", &WRITES_AT_ITS_END.replace("MOUNT", mount));
+    laptop.write("d/conf", "one\n");
     laptop.run(DEPLOY);
     assert_eq!(read_at_the_start(), "one\n");
-    laptop.write("conf", "two\n");
-    laptop.refuses(DEPLOY, "run with the node's version of ./conf");
+    laptop.write("d/conf", "two\n");
+    laptop.refuses(DEPLOY, "run with the node's version of ./d/conf");
     assert_eq!(read_at_the_start(), "saved\n");
     laptop.refuses(DEPLOY, "these files have changed both here and on the node");
     laptop.run(&format!("{DEPLOY} --overwrite-files --yes"));

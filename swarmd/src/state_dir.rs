@@ -222,9 +222,7 @@ impl StateDir {
         }
         remove_tree(&copy)?;
         fs::rename(&unfinished, &copy).map_err(failed_to("create", &copy))?;
-        Ok(File::open(&self.path)
-            .and_then(|dir| dir.sync_all())
-            .map_err(failed_to("write", &self.path))?)
+        Ok(files::sync_dir(&self.path).map_err(failed_to("write", &self.path))?)
     }
 
     /// Removes the state of the swarm except the identity, which the caller removes first.

@@ -1,7 +1,7 @@
 //! Socket files for Docker's clients. Their usual path may belong to another daemon.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -69,13 +69,9 @@ fn file_id_at(path: &Path) -> io::Result<(u64, u64)> {
 
 /// The reason why the file at a path must stay. Only a socket without a listener may be replaced.
 fn obstacle(path: &Path) -> io::Result<Option<&'static str>> {
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-        Ok(file) if !file.file_type().is_socket() => {
-            return Ok(Some("a file, link or directory has this path"));
-        }
-        Ok(_) => {}
+    let Some(file) = files::optional(fs::symlink_metadata(path))? else { return Ok(None) };
+    if !file.file_type().is_socket() {
+        return Ok(Some("a file, link or directory has this path"));
     }
     // The probe does not block, because the other daemon may hang.
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;

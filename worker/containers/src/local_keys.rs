@@ -1,7 +1,6 @@
 //! The keys that are trusted to sign the images of builds and local containers. They are stored on
 //! disk, because builds and local containers also work without a manager.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use files::{FileError, failed_to};
@@ -23,12 +22,9 @@ impl LocalKeys {
     /// Reads the stored keys, and passes them to the puller if the node has one.
     pub(crate) fn open(state_dir: &Path, puller: Option<&ImagePuller>) -> Result<Self, FileError> {
         let path = state_dir.join(FILE);
-        let keys: Vec<TrustedKey> = match std::fs::read(&path) {
-            Ok(json) => serde_json::from_slice(&json).map_err(io::Error::from),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(vec![]),
-            Err(error) => Err(error),
-        }
-        .map_err(failed_to("read", &path))?;
+        let keys: Vec<TrustedKey> = files::optional(std::fs::read(&path))
+            .and_then(|json| json.map_or(Ok(vec![]), |json| Ok(serde_json::from_slice(&json)?)))
+            .map_err(failed_to("read", &path))?;
         if let Some(puller) = puller {
             puller.set_local_keys(keys.clone());
         }

@@ -31,12 +31,6 @@ pub(crate) struct FailedChange {
     pub(crate) errno: Errno,
 }
 
-impl FailedChange {
-    pub(crate) fn lacks_tap(&self) -> bool {
-        self.errno == Errno::NODEV && self.change.link().encrypted_vni().is_some()
-    }
-}
-
 type FailedChanges = Vec<FailedChange>;
 
 /// The failure of a change for which a link is missing.

@@ -498,7 +498,9 @@ impl Reconciler {
         self.is_shortcut_outdated = true;
         let mut rejections = self.links.apply(changes, running)?;
         // A TAP device can end with its process at any time. The next plan is made without it.
-        rejections.retain(|rejection| !rejection.lacks_tap());
+        rejections.retain(|FailedChange { change, errno }| {
+            *errno != rustix::io::Errno::NODEV || change.link().encrypted_vni().is_none()
+        });
         self.ignore_notifications();
         for rejection in &rejections {
             self.journal.change_failed(rejection);

@@ -159,11 +159,8 @@ impl ExitStatus {
 /// Reads a file; `None` if it does not exist.
 pub fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>> {
     let path = dir.join(name);
-    let file = match std::fs::File::open(&path) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).during(Step::Shim, path.display()),
-    };
+    let opened = files::optional(std::fs::File::open(&path)).during(Step::Shim, path.display())?;
+    let Some(file) = opened else { return Ok(None) };
     // Most of these files need a single read.
     let mut json = Vec::with_capacity(1024);
     file.take(FILE_BYTES_MAX).read_to_end(&mut json).during(Step::Shim, path.display())?;

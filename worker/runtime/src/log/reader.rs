@@ -167,19 +167,12 @@ impl Reader {
     /// Opens the file of the position, or else the oldest later one. False if there is none.
     fn open_file(&mut self) -> io::Result<bool> {
         loop {
-            match LogFile::open(&self.dir, self.position.file) {
-                Ok(mut file) => {
-                    file.seek(self.position.offset)?;
-                    self.file = Some(file);
-                    return Ok(true);
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
+            if let Some(mut file) = files::optional(LogFile::open(&self.dir, self.position.file))? {
+                file.seek(self.position.offset)?;
+                self.file = Some(file);
+                return Ok(true);
             }
-            let numbers = match file_numbers(&self.dir) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-                numbers => numbers?,
-            };
+            let numbers = files::optional(file_numbers(&self.dir))?.unwrap_or_default();
             let Some(number) = numbers.into_iter().find(|number| *number > self.position.file)
             else {
                 return Ok(false);

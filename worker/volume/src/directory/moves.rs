@@ -58,11 +58,9 @@ impl Directory {
     /// The list of [`Self::set_mark`]; `None` if the move is no return from the trash.
     pub(crate) fn read_mark(&self, id: u64) -> Result<Option<Vec<String>>, FileError> {
         let path = self.mark(id);
-        let read = || match std::fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            json => Ok(Some(serde_json::from_slice(&json?)?)),
-        };
-        read().map_err(failed_to("read", &path))
+        let json = files::optional(std::fs::read(&path)).map_err(failed_to("read", &path))?;
+        let parsed = json.map(|json| serde_json::from_slice(&json).map_err(std::io::Error::from));
+        parsed.transpose().map_err(failed_to("read", &path))
     }
 
     pub(crate) fn remove_mark(&self, id: u64) -> Result<(), FileError> {

@@ -140,11 +140,9 @@ impl ContextStore {
     /// The current context. `None` for the default context, if the file is missing or empty.
     pub fn current(&self) -> Result<Option<String>, Error> {
         let path = self.dir.join("current");
-        match read_bounded(&path) {
-            Ok(name) => Ok(Some(name.trim().to_owned()).filter(|name| !name.is_empty())),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(Error::File { path, source }),
-        }
+        let name =
+            files::optional(read_bounded(&path)).map_err(|source| Error::File { path, source })?;
+        Ok(name.map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()))
     }
 
     pub fn use_context(&self, name: &str) -> Result<(), Error> {

@@ -48,12 +48,12 @@ pub(super) struct Record {
     pub(super) filled: BTreeSet<FilePath>,
     /// The conflicts that the user has decided, with the entry that wins; `None` removes the path.
     pub(super) overwrites: BTreeMap<FilePath, Option<Entry>>,
-    /// The previous entry of each replaced path, until the `old_writers` have ended.
-    pub(super) replaced: BTreeMap<FilePath, Entry>,
-    /// The tasks with a writable mount that ran when the latest listing was applied.
-    pub(super) old_writers: BTreeSet<TaskId>,
-    /// The paths whose latest change was one of the `overwrites`.
-    pub(super) overwritten: BTreeSet<FilePath>,
+    /// The latest replacement of each path.
+    pub(super) replacements: BTreeMap<FilePath, Replacement>,
+    /// The number of tasks that have started.
+    pub(super) starts: u64,
+    /// The tasks with a writable mount, each with its number in `starts`.
+    pub(super) writers: BTreeMap<TaskId, u64>,
     /// The owners in the latest offer that was staged.
     pub(super) owners: Owners,
     /// The listing that is being applied. It is finished after a crash.
@@ -63,6 +63,15 @@ pub(super) struct Record {
     pub(super) services: BTreeMap<String, History>,
     /// The tasks that have not ended, the latest one last.
     pub(super) tasks: Vec<Mounter>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Replacement {
+    pub(super) previous: Entry,
+    /// Whether it was one of the [`Record::overwrites`].
+    pub(super) is_accepted: bool,
+    /// [`Record::starts`] at that time.
+    pub(super) starts: u64,
 }
 
 /// The listings of a service. Refused deployments only stage theirs, so they cannot displace one
@@ -99,22 +108,16 @@ impl Record {
         lists.flat_map(|recent| &recent.0).copied().collect()
     }
 
-    /// Call this before the listing of `task` is applied.
-    pub(super) fn note_old_writers(&mut self, task: TaskId) {
-        let others = self.tasks.iter().filter(|other| other.task != task && !other.is_read_only);
-        let writers: BTreeSet<_> = others.map(|other| other.task).collect();
-        if writers.is_disjoint(&self.old_writers) {
-            self.replaced.clear();
-        }
-        self.old_writers = writers;
-    }
-
     /// Like [`Self::note`], for a path that was written or removed for the project.
     pub(super) fn note_written(&mut self, path: &FilePath, entry: Option<&Entry>) {
         self.copied_back.remove(path);
-        let previous = entry.and(self.received.get(path)).cloned();
+        let replacement = entry.and(self.received.get(path)).map(|previous| Replacement {
+            previous: previous.clone(),
+            is_accepted: self.overwrites.contains_key(path),
+            starts: self.starts,
+        });
         self.note(path, entry);
-        self.replaced.extend(previous.map(|previous| (path.clone(), previous)));
+        self.replacements.extend(replacement.map(|replacement| (path.clone(), replacement)));
     }
 
     /// Like [`Self::note`], for a path whose content needed no change.
@@ -131,9 +134,8 @@ impl Record {
 
     /// Notes that a path has received an entry, or its removal.
     fn note(&mut self, path: &FilePath, entry: Option<&Entry>) {
-        self.overwritten.remove(path);
-        self.overwritten.extend(self.overwrites.remove_entry(path).map(|(path, _)| path));
-        self.replaced.remove(path);
+        self.overwrites.remove(path);
+        self.replacements.remove(path);
         let Some(entry) = entry else {
             self.received.remove(path);
             return;

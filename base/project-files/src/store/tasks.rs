@@ -14,6 +14,7 @@ use types::TaskId;
 
 use super::dir::{DIRECTORY_MODE, Dir};
 use super::plan::{self, Action};
+use super::record::Replacement;
 use super::write::{Writer, kept_name};
 use super::{FILES, FileStore, Mounter, State};
 use crate::listing::{Content, Entry};
@@ -50,6 +51,10 @@ impl FileStore {
             state.objects.remove_tree(&kept_name(path, entry.as_ref())).map_err(failed())?;
         }
         let top = self.switch(&mut state, mounter, listing.as_ref()).map_err(failed())?;
+        let record = &mut state.record;
+        record.starts = record.starts.saturating_add(1);
+        record.writers.retain(|other, _| is_active(*other));
+        record.writers.extend((!mounter.is_read_only).then_some((mounter.task, record.starts)));
         for path in paths {
             // A file or a link at the path is left to the runtime, which mounts or refuses it.
             if let Err(error) = top.ensure_path(path, mounter.owner)
@@ -75,7 +80,7 @@ impl FileStore {
             let Some(mut state) = self.state()? else { return Ok(()) };
             let found = state.record.tasks.extract_if(.., |other| other.task == task).next();
             let Some(ended) = found else { return Ok(()) };
-            if let Some(top) = self.top()?.filter(|_| state.record.old_writers.contains(&task)) {
+            if let Some(top) = self.top()? {
                 state.note_late_writes(&top, &ended)?;
             }
             let mut others = state.record.tasks.clone();
@@ -140,7 +145,6 @@ impl FileStore {
         if let (Some(version), Some(listing)) = (mounter.version, listing) {
             // If this is interrupted, the next task applies its listing, even the earlier one.
             state.record.services.entry(mounter.service_name.clone()).or_default().current = None;
-            state.record.note_old_writers(mounter.task);
             state.apply(&top, version.listing, listing, mounter.owner, mounter.keeps_owners)?;
         }
         // Each one-off job has another name, and needs no history.
@@ -172,13 +176,18 @@ impl State {
     /// Handles the files that an ended task has written to after they were replaced. The result is
     /// that of an earlier write: a conflict, or an overwrite by its successor.
     fn note_late_writes(&mut self, top: &Dir, ended: &Mounter) -> io::Result<()> {
-        let Some(listing) = self.listing_of(ended)? else { return Ok(()) };
-        let mut replaced = self.record.replaced.clone();
-        replaced.retain(|path, _| {
-            listing.0.get(path).is_some_and(|own| self.record.received.get(path) != Some(own))
-        });
-        for (path, entry) in replaced {
-            let is_accepted = self.record.overwritten.contains(&path);
+        let Some(number) = self.record.writers.remove(&ended.task) else { return Ok(()) };
+        let listing = self.listing_of(ended)?.unwrap_or_default();
+        for (path, replacement) in self.record.replacements.clone() {
+            let Replacement { previous: entry, is_accepted, starts } = replacement;
+            let own = listing.0.get(&path);
+            // A one-off job has no listing, and can mount any path.
+            let is_mounted = own.is_some() || ended.version.is_none();
+            // A rollback can return the file with which this task has started.
+            let is_returned = !is_accepted && self.record.received.get(&path) == own;
+            if number > starts || !is_mounted || is_returned {
+                continue;
+            }
             let written_inode = self.written_inode(&path, &entry)?.filter(|_| !is_accepted);
             let is_changed = !plan::is_as_received(top, &self.record, &path);
             // Only a mounted directory leads the task to the new file.
@@ -187,7 +196,7 @@ impl State {
             if !has_changed && written_inode.is_none() {
                 continue;
             }
-            self.record.replaced.remove(&path);
+            self.record.replacements.remove(&path);
             let wanted = self.record.received.insert(path.clone(), entry);
             let is_file = wanted.as_ref().and_then(Entry::content).is_some();
             self.record.overwrites.extend(is_accepted.then(|| (path.clone(), wanted)));

@@ -74,16 +74,25 @@ fn late_write_to_a_shared_directory_is_a_conflict_until_the_user_overwrites_it()
     world.write("laptop/conf", "1");
     world.deploy();
     let mut old = task(1).id;
-    for (edit, if_changed, expected) in
-        [("2", IfChanged::Refuse, "late"), ("3", IfChanged::Overwrite, "3")]
-    {
+    for (repeat, edit, if_changed, expected) in [
+        (0, "2", IfChanged::Refuse, "late"),
+        (1, "2", IfChanged::Overwrite, "2"),
+        (0, "3", IfChanged::Refuse, "late"),
+        (0, "4", IfChanged::Overwrite, "4"),
+    ] {
+        let start = |world: &mut World, number, versions: &Versions| {
+            let mut mounter = world.mounter(number, versions);
+            mounter.version.as_mut().unwrap().repeat = repeat;
+            world.store.start(&mounter, &[path("")], &|_| true).unwrap();
+            mounter.task
+        };
         world.if_changed = if_changed;
         world.write("laptop/conf", edit);
         let versions = world.stage().unwrap();
-        world.start(1, &versions).unwrap();
+        start(&mut world, 1, &versions);
         world.write("node/files/conf", "late");
         world.store.end(old, &|_| true).unwrap();
-        old = world.start(0, &versions).unwrap();
+        old = start(&mut world, 0, &versions);
         assert_eq!(world.read("conf"), expected);
         let change = world.compare().1.changes.get(&path("conf")).copied();
         assert_eq!(change, (expected == "late").then_some(Change::Conflict));
@@ -125,4 +134,34 @@ fn consent_to_an_overwrite_does_not_cover_later_tasks() {
         world.start(0, next).unwrap();
         assert_eq!(world.read("conf"), "data");
     }
+}
+
+#[test]
+fn task_that_outlives_a_rollback_writes_to_its_own_version() {
+    let mut world = World::new(&[""]);
+    for text in ["1", "2"] {
+        world.write("laptop/conf", text);
+        world.deploy();
+    }
+    world.store.end(task(2).id, &|_| true).unwrap();
+    world.write("node/files/conf", "data");
+    world.store.end(task(1).id, &|_| true).unwrap();
+    assert_eq!(world.compare().1.changes[&path("conf")], Change::Conflict);
+}
+
+#[test]
+fn late_write_of_a_one_off_job_is_kept() {
+    let mut world = World::new(&["conf"]);
+    world.write("laptop/conf", "1");
+    world.deploy();
+    let job = world.mounter(1, &Versions::new());
+    world.store.start(&job, &[path("conf")], &|_| true).unwrap();
+    let mounted = fs::File::options().write(true).open(world.at("node/files/conf")).unwrap();
+    world.store.end(task(1).id, &|_| true).unwrap();
+    world.write("laptop/conf", "2");
+    world.deploy();
+    mounted.write_all_at(b"late", 0).unwrap();
+    world.store.end(job.task, &|_| true).unwrap();
+    assert_eq!(world.read("conf"), "late");
+    assert_eq!(world.compare().1.changes[&path("conf")], Change::Conflict);
 }

@@ -4,7 +4,6 @@ pub mod machine_identity;
 mod migrate;
 
 use std::fs::{self, File};
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -254,11 +253,9 @@ fn is_in_memory(path: &Path) -> bool {
 
 /// Copies a tree with hard links, so that this also works on a full disk.
 fn link_tree(from: &Path, to: &Path) -> Result<(), Error> {
-    let kind = match fs::symlink_metadata(from) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found.map_err(failed_to("read", from))?.file_type(),
-    };
-    if !kind.is_dir() {
+    let found = files::optional(fs::symlink_metadata(from)).map_err(failed_to("read", from))?;
+    let Some(metadata) = found else { return Ok(()) };
+    if !metadata.is_dir() {
         return Ok(fs::hard_link(from, to).map_err(failed_to("link", from))?);
     }
     files::create_private_dir(to).map_err(failed_to("create", to))?;

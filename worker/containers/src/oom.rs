@@ -13,7 +13,6 @@
 //! A daemon that may not lower scores, as in an unprivileged system container, raises all of them
 //! by the same amount instead, until none is negative.
 
-use std::io::ErrorKind;
 use std::sync::{Arc, LazyLock};
 
 use background::blocking;
@@ -85,11 +84,8 @@ impl Shared {
 fn write_scores(container: &Container, score: i32) -> Result<(), String> {
     for pid in container.processes().map_err(|error| error.to_string())? {
         // A process can exit at any time.
-        if let Err(error) = std::fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string())
-            && error.kind() != ErrorKind::NotFound
-        {
-            return Err(format!("process {pid}: {error}"));
-        }
+        let written = std::fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string());
+        files::optional(written).map_err(|error| format!("process {pid}: {error}"))?;
     }
     Ok(())
 }

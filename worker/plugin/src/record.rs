@@ -72,10 +72,8 @@ impl Directories {
     /// The installed plugins. A damaged one does not affect the others, and keeps its files.
     pub(crate) fn read(&self) -> Result<Vec<Record>, FileError> {
         let dir = self.installed();
-        let entries = match fs::read_dir(&dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(vec![]),
-            entries => entries.map_err(failed_to("read", &dir))?,
-        };
+        let entries = files::optional(fs::read_dir(&dir)).map_err(failed_to("read", &dir))?;
+        let Some(entries) = entries else { return Ok(vec![]) };
         let mut records = vec![];
         for entry in entries {
             match Record::read(&entry.map_err(failed_to("read", &dir))?.path()) {

@@ -39,11 +39,9 @@ impl ContextStore {
     /// Names of all contexts except the default one, sorted. Unreadable entries are skipped.
     pub fn names(&self) -> Result<Vec<String>, Error> {
         let dir = self.contexts_dir();
-        let entries = match std::fs::read_dir(&dir) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(vec![]),
-            Err(source) => return Err(Error::File { path: dir, source }),
-        };
+        let read = files::optional(std::fs::read_dir(&dir));
+        let entries =
+            read.map_err(|source| Error::File { path: dir, source })?.into_iter().flatten();
         let mut names: Vec<String> = entries
             .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
             .filter_map(|file| file.strip_suffix(".json").map(str::to_owned))

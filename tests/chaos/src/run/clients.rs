@@ -51,6 +51,7 @@ pub(super) fn start<'scope>(
     let mut observed_manager = 0;
     let observe = move |_| observe_managers(cluster, &mut observed_manager);
     scope.spawn(move || repeat(is_over, OBSERVER_PAUSE, observe));
+    scope.spawn(move || repeat(is_over, OBSERVER_PAUSE, |_| observe_services(cluster)));
     scope.spawn(move || prune_volumes(cluster, is_over));
 }
 
@@ -223,8 +224,8 @@ fn create_mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64
     cluster.ctl(manager, &create).map(drop)
 }
 
-/// Records the leader, the job's last run and the web service's replicas. Keeps using one manager
-/// while it responds, because a failed manager's timeout would look like a time without a leader.
+/// Records the leader. Keeps using one manager while it responds, and asks it nothing else, because
+/// a failed manager's timeouts would look like a time without a leader.
 fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     let mut leader = None;
     if let Ok((responding, nodes)) = cluster.list_nodes(*manager) {
@@ -240,14 +241,20 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     cluster.history().leaders.push(LeaderSample { at, leader });
     let Some(leader) = leader else { return };
     cluster.roles().leader = leader;
-    if let Some(run) = last_job_run(cluster, *manager) {
+}
+
+/// Records the job's last run and the web service's replicas.
+fn observe_services(cluster: &Cluster) {
+    let manager = cluster.roles().leader;
+    let at = cluster.clock.now();
+    if let Some(run) = last_job_run(cluster, manager) {
         let mut history = cluster.history();
         // If the job skips a minute, it keeps the ID of its last run, so only new IDs count.
         if history.job_runs.iter().all(|known| known.id != run.id) {
             history.job_runs.push(run);
         }
     }
-    if let Some(replicas) = web_replicas(cluster, *manager) {
+    if let Some(replicas) = web_replicas(cluster, manager) {
         let mut history = cluster.history();
         history.web_replicas.push((at, replicas));
         history.web_replicas.dedup_by_key(|(_, count)| *count); // Only changes are kept.
